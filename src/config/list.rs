@@ -5,7 +5,7 @@
 
 use super::text::{QUOTES, is_blank};
 use super::url::{self, Scheme, is_host_and_port, split_authority, split_scheme};
-use super::{ConfigError, Credentials, MAX_FILE_BYTES, Topology, foreign, group, read_file};
+use super::{ConfigError, Credentials, MAX_FILE_BYTES, Topology, group, other_clients, read_file};
 use crate::quorum::MAX_MASTERS;
 use redis::{ConnectionAddr, ConnectionInfo};
 use std::fmt;
@@ -278,7 +278,7 @@ impl Parser {
                 }
                 rest = after;
             } else {
-                foreign::check(rest)?;
+                other_clients::check(rest)?;
                 let (entry, after) = rest.split_at(entry_length(rest)?);
                 self.push(entry)?;
                 rest = after;

@@ -1,7 +1,7 @@
 //! The URL of one master. redis-rs parses it; this module refuses what redis-rs would misread.
 
 use super::group::GroupConfig;
-use super::{ConfigError, Fingerprint, Topology, foreign, unquote};
+use super::{ConfigError, Fingerprint, Topology, other_clients, unquote};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 pub(crate) const NO_TLS: &str =
@@ -145,10 +145,10 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
 /// Parses the URL of a single server. Another client's form is refused only if it is not ours too.
 fn parse_single(text: &str) -> Result<Parsed, ConfigError> {
     let mut parsed = parse_plain(text, GroupConfig::default()).or_else(|error| {
-        foreign::check_entry(text)?;
+        other_clients::check_entry(text)?;
         Err(error)
     })?;
-    parsed.warnings.extend(foreign::symfony(text));
+    parsed.warnings.extend(other_clients::symfony(text));
     Ok(parsed)
 }
 

@@ -180,7 +180,7 @@ impl Redlock {
         let keys = core.keys_of(&resources)?;
         let fences = parts.fences_checked()?;
         let lease = core.lease(core.ttl(parts.requested_ttl()))?;
-        let claim = core.foreign_claim(keys, parts.token(), lease.ttl())?;
+        let claim = core.claim_by_token(keys, parts.token(), lease.ttl())?;
         claim.adopted.store(true, Ordering::Relaxed);
         core.reachable().await?;
         // This validity is assumed only until the first extension confirms it.
@@ -225,7 +225,7 @@ impl Redlock {
 
     async fn release_by_token(&self, resources: Keys, token: &str) -> Result<Released, Error> {
         let (core, max_ttl) = (self.core(), self.core().settings.admission.longest_ttl);
-        let claim = core.foreign_claim(core.keys_of(&resources)?, token, max_ttl)?;
+        let claim = core.claim_by_token(core.keys_of(&resources)?, token, max_ttl)?;
         Released::of(core.release(claim).await?, core, &resources)
     }
 }

@@ -27,8 +27,8 @@ mod semaphore;
 mod status;
 mod wait;
 
+mod clearance;
 mod force;
-mod foreign;
 mod maintenance;
 
 pub use crate::telemetry::Stats;

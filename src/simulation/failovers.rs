@@ -150,7 +150,10 @@ fn without_sentinels_a_holder_returns_to_its_primary() {
 
 #[test]
 fn another_group_at_the_last_known_address_gives_no_second_holder() {
-    let faults = [Fault(Foreign(NODES.start), 1_500, FOREVER), reset(1, 2_000)];
+    let faults = [
+        Fault(Outsider(NODES.start), 1_500, FOREVER),
+        reset(1, 2_000),
+    ];
     keeps_its_lock(&without_sentinels(crash, &faults));
 }
 

@@ -6,11 +6,11 @@
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 
 mod checks;
+mod clearances;
 mod coincidences;
 mod draw;
 mod failovers;
 mod faults;
-mod foreign;
 mod group;
 mod health;
 mod history;

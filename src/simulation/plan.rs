@@ -196,7 +196,7 @@ pub(super) enum Kind {
     /// The slot moves to the other shard.
     Migration,
     /// For clients, the node's address leads to the primary of another Cluster or group.
-    Foreign(usize),
+    Outsider(usize),
 }
 
 /// How replicas return to a former primary without a full synchronization.

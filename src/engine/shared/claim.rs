@@ -37,7 +37,7 @@ pub(crate) struct Claim {
 
 impl Core {
     /// The claim of a lock that was acquired elsewhere, and may be on any master for `ttl`.
-    pub(crate) fn foreign_claim(
+    pub(crate) fn claim_by_token(
         &self,
         keys: Keys,
         token: &str,

@@ -1,4 +1,4 @@
-//! The question whether a server may grant foreign locks, and its answer.
+//! The question whether a server may grant external locks, and its answer.
 
 use crate::master::Fault;
 use crate::quorum::{Judgement, Marker, Moment, Process};

@@ -114,8 +114,8 @@ impl Group {
             return Ok(());
         }
         let ids = node_ids(&send(connection, &[b"CLUSTER", b"SLOTS"]).await?);
-        match is_foreign(&ids, &self.found().named.ids) {
-            true => Err(foreign_cluster()),
+        match is_other_cluster(&ids, &self.found().named.ids) {
+            true => Err(other_cluster()),
             false => Ok(()),
         }
     }
@@ -178,8 +178,8 @@ impl Group {
         loop {
             sleep(REFRESH_EVERY).await;
             let mut named = match self.ask_cluster(&mut connection, &current).await {
-                Ok(named) if is_foreign(&named.ids, &self.found().named.ids) => {
-                    return foreign_cluster();
+                Ok(named) if is_other_cluster(&named.ids, &self.found().named.ids) => {
+                    return other_cluster();
                 }
                 Ok(named) => named,
                 Err(fault) if fault.kind() == FaultKind::NoPrimary => return fault,
@@ -326,8 +326,8 @@ impl Answers {
     /// Whether most of the URL's hosts are in a Cluster that was not seen before.
     fn is_rebuilt(&self) -> bool {
         let seeds = self.latest[..self.seeds].iter().flatten().flatten();
-        let foreign = seeds.filter(|named| is_foreign(&named.ids, &self.known));
-        2 * foreign.count() > self.seeds
+        let outside = seeds.filter(|named| is_other_cluster(&named.ids, &self.known));
+        2 * outside.count() > self.seeds
     }
 
     /// The primary that is named most often: how often, and the index and answer of the first
@@ -343,7 +343,7 @@ impl Answers {
             let answers = self.latest[..asked].iter().enumerate();
             answers
                 .filter_map(|(index, answer)| Some((index, answer.as_ref()?.as_ref().ok()?)))
-                .filter(|(_, named)| is_foreign(&named.ids, &self.known) == is_rebuilt)
+                .filter(|(_, named)| is_other_cluster(&named.ids, &self.known) == is_rebuilt)
         };
         let count = |named: &Named| {
             valid()
@@ -365,7 +365,7 @@ impl Answers {
     fn failure(&self, informants: &[Node]) -> Fault {
         let faults = informants.iter().zip(&self.latest);
         let faults = faults.filter_map(|(node, answer)| {
-            Some((node, answer.clone()?.err().unwrap_or_else(foreign_cluster)))
+            Some((node, answer.clone()?.err().unwrap_or_else(other_cluster)))
         });
         let faults = Vec::from_iter(faults);
         let is_permanent = |fault: &Fault| fault.kind().error_class() == ErrorClass::Permanent;
@@ -394,11 +394,11 @@ fn node_id(node: &Value) -> Option<String> {
     parse::text(node.as_sequence()?.get(2)?).map(str::to_owned)
 }
 
-fn is_foreign(ids: &BTreeSet<String>, known: &BTreeSet<String>) -> bool {
+fn is_other_cluster(ids: &BTreeSet<String>, known: &BTreeSet<String>) -> bool {
     !ids.is_empty() && !known.is_empty() && ids.is_disjoint(known)
 }
 
-fn foreign_cluster() -> Fault {
+fn other_cluster() -> Fault {
     let detail = "a node of another Cluster has taken its address";
     Fault::with_detail(FaultKind::Redirected, detail)
 }

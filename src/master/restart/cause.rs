@@ -88,13 +88,13 @@ const CAUSES: [(QuarantineCause, &str, &str); 11] = {
 };
 
 impl QuarantineCause {
-    /// Why the marker in `old` does not admit its server. `witnessed` is the latest membership that
+    /// Why the marker in `old` does not admit its server. `remembered` is the latest membership that
     /// this client has seen there.
-    pub(crate) fn of(old: &Snapshot, witnessed: Option<Marker>, quarantine: Duration) -> Self {
+    pub(crate) fn of(old: &Snapshot, remembered: Option<Marker>, quarantine: Duration) -> Self {
         let (report, history) = (&old.report, &old.report.history);
         let stored = old.observation().marker;
         let stored = stored.filter(|marker| marker.state == MarkerState::Member);
-        let mut members = stored.iter().chain(&witnessed);
+        let mut members = stored.iter().chain(&remembered);
         if members.any(|marker| marker.run_id != report.facts.run_id) {
             return Self::of_another_process(old);
         }
@@ -115,7 +115,7 @@ impl QuarantineCause {
             (false, true) => Self::Eviction,
             // A new group always comes here, and is not to be told of a restart.
             _ if old.is_group => Self::MissingMarker,
-            _ if witnessed.is_none() && history.started.is_some_and(is_young) => Self::Start,
+            _ if remembered.is_none() && history.started.is_some_and(is_young) => Self::Start,
             _ => Self::MissingMarker,
         }
     }

@@ -54,7 +54,7 @@ impl Observation {
 
 /// Translates between stored markers and the [`Admission`](super::Admission) machine.
 ///
-/// The `witnessed` arguments hold the latest [membership](Self::membership) that this client has
+/// The `remembered` arguments hold the latest [membership](Self::membership) that this client has
 /// seen of a master, on any connection.
 #[derive(Clone, Copy, Debug)]
 pub struct MarkerEditor<R: Rules = Full> {
@@ -101,12 +101,12 @@ impl<R: Rules> MarkerEditor<R> {
     }
 
     /// The marker to report to the machine.
-    pub fn interpret(&self, seen: &Observation, witnessed: Option<Marker>) -> Option<Marker> {
+    pub fn interpret(&self, seen: &Observation, remembered: Option<Marker>) -> Option<Marker> {
         let mut marker = seen.marker?;
         if !self.accepts(marker.longest_ttl) {
             return Some(marker);
         }
-        if R::WITNESS && witnessed.is_some_and(|before| !may_follow(&marker, &before)) {
+        if R::WITNESS && remembered.is_some_and(|before| !may_follow(&marker, &before)) {
             return None;
         }
         if R::LINEAGE && seen.lineage_changed {
@@ -118,8 +118,8 @@ impl<R: Rules> MarkerEditor<R> {
     }
 
     /// The stored marker, if it validly admits the running process.
-    pub fn membership(&self, seen: &Observation, witnessed: Option<Marker>) -> Option<Marker> {
-        let marker = self.interpret(seen, witnessed)?;
+    pub fn membership(&self, seen: &Observation, remembered: Option<Marker>) -> Option<Marker> {
+        let marker = self.interpret(seen, remembered)?;
         let admits = marker.state == MarkerState::Member
             && marker.run_id == seen.server.run_id
             && self.accepts(marker.longest_ttl);
@@ -147,9 +147,9 @@ impl<R: Rules> MarkerEditor<R> {
         master: usize,
         mut order: Order,
         seen: &Observation,
-        witnessed: &[Option<Marker>],
+        remembered: &[Option<Marker>],
     ) -> Option<Marker> {
-        let before = witnessed
+        let before = remembered
             .get(master)
             .copied()
             .flatten()
@@ -193,7 +193,7 @@ impl<R: Rules> MarkerEditor<R> {
             .marker
             .map(|stored| stored.longest_ttl)
             .filter(|ttl| self.accepts(*ttl));
-        marker.longest_ttl = stored.unwrap_or_else(|| self.prevailing_ttl(witnessed));
+        marker.longest_ttl = stored.unwrap_or_else(|| self.prevailing_ttl(remembered));
         Some(marker)
     }
 
@@ -222,9 +222,9 @@ impl<R: Rules> MarkerEditor<R> {
     }
 
     /// The maximum TTL for a new marker: the next one once any master was seen to have it.
-    fn prevailing_ttl(&self, witnessed: &[Option<Marker>]) -> Duration {
+    fn prevailing_ttl(&self, remembered: &[Option<Marker>]) -> Duration {
         let [current, next] = self.accepted;
-        let mut markers = witnessed.iter().flatten();
+        let mut markers = remembered.iter().flatten();
         match markers.any(|marker| marker.longest_ttl == next) {
             true => next,
             false => current,

@@ -57,7 +57,7 @@ impl<R: Rules> MarkerEditor<R> {
     pub(crate) fn agreed_max_ttl(
         &self,
         answered: &[TtlEvidence],
-        witnessed: &[Option<Marker>],
+        remembered: &[Option<Marker>],
     ) -> Option<Duration> {
         let [current, next] = self.accepted;
         let is_live = |ttl| {
@@ -69,7 +69,7 @@ impl<R: Rules> MarkerEditor<R> {
         let mut earlier = answered
             .iter()
             .map(|evidence| evidence.seen.marker)
-            .chain(witnessed.iter().copied())
+            .chain(remembered.iter().copied())
             .flatten();
         if is_live(next) || !is_live(current) && earlier.any(|marker| marker.longest_ttl == next) {
             return Some(next);

@@ -1,4 +1,4 @@
-//! Decides when a sole server may grant a *foreign* lock: one that the caller sets through its own
+//! Decides when a sole server may grant an *external* lock: one that the caller sets through its own
 //! connection, as Python's `compat` does.
 //!
 //! Admission decides, with one exception: like redis-py's lock, such a lock does not wait after a
@@ -31,7 +31,7 @@ impl Process {
     }
 }
 
-/// When a process may grant foreign locks.
+/// When a process may grant external locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Judgement {
     pub(crate) process: Process,
@@ -59,7 +59,7 @@ pub(crate) struct ErasureEvidence {
 
 impl Judgement {
     /// The marker that shows that `process` must not be taken for a new server.
-    pub(crate) fn witness_against(&self, process: &Process, now: Moment) -> Option<Marker> {
+    pub(crate) fn marker_to_remember(&self, process: &Process, now: Moment) -> Option<Marker> {
         let is_waiting = self.is_restart && self.from > now;
         self.marker
             .filter(|it| is_waiting || it.run_id != process.run_id)

@@ -3,8 +3,8 @@
 //! This is the rule of version 0.1.2, whose clients share the record. It misses a replica that
 //! returns without such a synchronization, and takes backups for returns. Do not refine it.
 //!
-//! If `sync_full` has grown by d, and n replicas are *witnesses*, at least n − d have joined no rival.
-//! A replica that acknowledges a new write is a witness. So is a silent one that has linked later
+//! If `sync_full` has grown by d, and n replicas are *present*, at least n − d have joined no rival.
+//! A replica that acknowledges a new write is present. So is a silent one that has linked later
 //! than [`must_stay`] of those, unless it is online and not the newest: it may then have linked
 //! again from another address.
 

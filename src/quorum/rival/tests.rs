@@ -76,7 +76,7 @@ fn a_link_that_is_newer_than_the_write_confirms_nothing() {
 }
 
 #[test]
-fn without_a_list_the_count_needs_witnesses() {
+fn without_a_list_the_count_needs_present_replicas() {
     for (replicas, recorded, links, expected) in [
         (2, 3, "1s 2a", NoRival),
         (2, 4, "1a 2a", Promoted),

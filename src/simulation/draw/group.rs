@@ -36,7 +36,7 @@ impl Dice {
                 plan.procedure = Some(Procedure::Admit);
                 return;
             }
-            (8..20, Topology::Cluster) => return self.add_foreign_node(plan, group),
+            (8..20, Topology::Cluster) => return self.add_outsider(plan, group),
             (8..20 | 28..40, Topology::Single | Topology::Sentinel) => {
                 return self.add_undemoted_return(plan, group);
             }
@@ -177,7 +177,7 @@ impl Dice {
     }
 
     /// The Cluster restarts, and a node of another one gets the address of a replica.
-    fn add_foreign_node(&mut self, plan: &mut Plan, group: Replicated) {
+    fn add_outsider(&mut self, plan: &mut Plan, group: Replicated) {
         let from = 1_000 + self.below(3_000);
         let until = from + self.pick(&[300, 3_000]);
         let restarts = group
@@ -187,7 +187,7 @@ impl Dice {
         plan.faults
             .extend(restarts.map(|kind| Fault(kind, from, until)));
         plan.faults
-            .push(Fault(Kind::Foreign(NODES.start + 1), from, FOREVER));
+            .push(Fault(Kind::Outsider(NODES.start + 1), from, FOREVER));
     }
 
     /// Replication stops just as a request is sent, and a replica that lacks it is promoted.

@@ -26,7 +26,7 @@ pub(super) const NODES: Range<usize> = 3..8;
 /// The same for the Sentinels, or the second shard of a Cluster.
 pub(super) const OTHERS: Range<usize> = 8..13;
 /// The server that plays the primary of another Cluster or group. The group leaves the first master's unused.
-const FOREIGN: usize = 0;
+const OUTSIDER: usize = 0;
 /// The replication ID with which the first primary starts.
 const FIRST_HISTORY: u64 = 2;
 /// A Cluster's prefix.
@@ -89,7 +89,7 @@ impl Group {
             last_id: 0,
             needless: Vec::new(),
         };
-        state.begin_history(FOREIGN, None);
+        state.begin_history(OUTSIDER, None);
         for shard in plan.shards() {
             state.begin_history(shard.start, None);
             for replica in shard.clone().skip(1) {
@@ -102,7 +102,7 @@ impl Group {
             servers: servers.to_vec(),
             state: Mutex::new(state),
         });
-        for index in NODES.chain(OTHERS).chain([FOREIGN]) {
+        for index in NODES.chain(OTHERS).chain([OUTSIDER]) {
             servers[index].put_behind(server::Server::new(&group, index));
         }
         group
@@ -132,8 +132,8 @@ impl Group {
 
     /// The server that a client reaches at the address of `index`.
     pub(super) fn server_at(&self, index: usize) -> &Arc<Memory> {
-        let is_taken = self.faults.is_active(Kind::Foreign(index));
-        &self.servers[if is_taken { FOREIGN } else { index }]
+        let is_taken = self.faults.is_active(Kind::Outsider(index));
+        &self.servers[if is_taken { OUTSIDER } else { index }]
     }
 
     /// Does what `masters start` does, unless the operator is going to admit the group.

@@ -2,7 +2,7 @@
 
 use super::super::plan::Kind;
 use super::super::time::now;
-use super::{FOREIGN, Group, Link, State, TAG};
+use super::{Group, Link, OUTSIDER, State, TAG};
 use crate::config::Topology;
 use crate::master::{Front, script_name};
 use crate::sys::lock;
@@ -37,14 +37,14 @@ impl Front for Server {
         let reply = match text[..] {
             ["SENTINEL", ..] => address(group.named_by(state, index)),
             ["CLUSTER", "KEYSLOT", _] => ":1\r\n".to_owned(),
-            ["CLUSTER", "SLOTS"] if index == FOREIGN => group.foreign_slots(),
-            ["WAIT", needed, _] if index == FOREIGN => format!(":{needed}\r\n"),
+            ["CLUSTER", "SLOTS"] if index == OUTSIDER => group.outsider_slots(),
+            ["WAIT", needed, _] if index == OUTSIDER => format!(":{needed}\r\n"),
             ["CLUSTER", "SLOTS"] => group.slots(state, index),
             ["EVAL", script, "0", key] if key.starts_with("quorumlock:links") => {
                 assert_eq!(script_name(script.as_bytes()), "MayList");
                 format!(
                     ":{}\r\n",
-                    u8::from(group.plan.lists_links && index != FOREIGN)
+                    u8::from(group.plan.lists_links && index != OUTSIDER)
                 )
             }
             ["CLIENT", "LIST", ..] => bulk(&state.list(index)),
@@ -137,15 +137,15 @@ impl Group {
     }
 
     /// The other Cluster has one shard, whose primary has the address that it has taken over.
-    fn foreign_slots(&self) -> String {
-        let is_taken = |node: &usize| self.faults.is_active(Kind::Foreign(*node));
+    fn outsider_slots(&self) -> String {
+        let is_taken = |node: &usize| self.faults.is_active(Kind::Outsider(*node));
         let nodes = Vec::from_iter(self.plan.nodes().filter(is_taken));
-        format!("*1\r\n{}", slot_range(1, &nodes, "foreign"))
+        format!("*1\r\n{}", slot_range(1, &nodes, "outside"))
     }
 
     /// The error with which a cluster node refuses a command on `keys`.
     fn redirect(&self, state: &mut State, index: usize, keys: &[&str]) -> Option<String> {
-        if self.plan.topology != Topology::Cluster || keys.is_empty() || index == FOREIGN {
+        if self.plan.topology != Topology::Cluster || keys.is_empty() || index == OUTSIDER {
             return None;
         }
         assert!(keys.iter().all(|key| key.contains(TAG)), "{keys:?}");

@@ -1,6 +1,6 @@
 //! A primary that is replaced, and gets its majority back without having been demoted.
 
-use super::foreign::{join, node};
+use super::other_cluster::{join, node};
 use super::replication::{
     assert_quarantined, await_acknowledgements, forbid_listing, info_has, on_redis_7_and_8,
 };

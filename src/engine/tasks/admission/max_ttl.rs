@@ -40,7 +40,7 @@ impl AdmissionDriver {
     pub(super) async fn with_agreed_max_ttl(
         &self,
         new: Snapshot,
-        witnessed: &[Option<Marker>],
+        remembered: &[Option<Marker>],
     ) -> Result<Snapshot, Fault> {
         self.all_tried().await;
         let answered = Vec::from_iter(
@@ -50,7 +50,7 @@ impl AdmissionDriver {
                 .map(|(_, evidence)| evidence),
         );
         let editor = self.engine.core.settings.markers;
-        let agreed = editor.agreed_max_ttl(&answered, witnessed);
+        let agreed = editor.agreed_max_ttl(&answered, remembered);
         agreed.and_then(|ttl| new.with_max_ttl(ttl)).ok_or_else(|| {
             let detail = "only a master that does not answer can tell whether the maximum TTL has been changed";
             Fault::with_detail(FaultKind::NotAdmitted, detail)

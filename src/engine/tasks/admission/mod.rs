@@ -7,7 +7,7 @@
 //! request is accepted, and requests that depend on it are never replayed.
 
 mod causes;
-mod foreign;
+mod clearance;
 mod markers;
 mod max_ttl;
 mod watch;
@@ -63,7 +63,7 @@ pub(super) struct State {
     editor: MarkerEditor,
     masters: Vec<Master>,
     /// Each master's latest membership. Unlike the rest, it outlives connections.
-    witnessed: Vec<Option<Marker>>,
+    remembered: Vec<Option<Marker>>,
 }
 
 #[derive(Clone, Default)]
@@ -266,7 +266,7 @@ impl AdmissionDriver {
         // the latest reading and save a round trip.
         let undated = matches!(order.write, Write::Claim | Write::Commit)
             && !self.engine.group(master).can_fail_over()
-            && state.borrow().witnessed[master].is_none();
+            && state.borrow().remembered[master].is_none();
         let latest = state.borrow().snapshot(master).filter(|_| undated).cloned();
         let old = match latest {
             Some(snapshot) => snapshot,
@@ -282,8 +282,8 @@ impl AdmissionDriver {
             return Ok(old);
         };
         if may_write && editor.is_changing() && seen.live_marker().is_none() {
-            let witnessed = state.borrow().witnessed.clone();
-            new = self.with_agreed_max_ttl(new, &witnessed).await?;
+            let remembered = state.borrow().remembered.clone();
+            new = self.with_agreed_max_ttl(new, &remembered).await?;
         }
         let is_current = || may_write && state.borrow().masters[master].generation == generation;
         // A new marker's maximum TTL may be wrong if some master could not be compared with it.
@@ -341,7 +341,7 @@ impl State {
             machine: Admission::new(config),
             editor,
             masters: vec![Master::default(); config.masters],
-            witnessed: vec![None; config.masters],
+            remembered: vec![None; config.masters],
         }
     }
 
@@ -414,8 +414,8 @@ impl State {
         let others = (0..self.masters.len()).filter(|other| *other != master);
         let others = others.filter_map(|other| self.snapshot(other).map(Snapshot::observation));
         let seen = self.editor.corroborate(snapshot.observation(), others);
-        let marker = self.editor.edit(master, order, &seen, &self.witnessed)?;
-        let (mut new, before) = (snapshot.with_marker(marker), self.witnessed[master]);
+        let marker = self.editor.edit(master, order, &seen, &self.remembered)?;
+        let (mut new, before) = (snapshot.with_marker(marker), self.remembered[master]);
         if self.editor.membership(&seen, before).is_none() {
             let quarantine = self.editor.config().quarantine();
             new.cause = Some(QuarantineCause::of(snapshot, before, quarantine));
@@ -452,9 +452,9 @@ impl State {
         match &result {
             Ok(snapshot) if snapshot.is_invalid() => machine.handle_invalid_marker(master, invalid),
             Ok(snapshot) => {
-                let (seen, before) = (snapshot.observation(), self.witnessed[master]);
+                let (seen, before) = (snapshot.observation(), self.remembered[master]);
                 let (server, marker, at) = (seen.server, self.editor.interpret(&seen, before), now);
-                self.witnessed[master] = self.editor.membership(&seen, before).or(before);
+                self.remembered[master] = self.editor.membership(&seen, before).or(before);
                 machine.handle_answer(master, &Reading { server, marker, at });
             }
             Err(fault) if fault.kind() == FaultKind::WrongType => {

@@ -108,16 +108,16 @@ async fn stays_in_its_own_cluster(takes_primary: bool) {
     }
     other.kill();
     taken.kill();
-    let foreign = node(&Server::builder()).port(taken.port()).start().unwrap();
-    serve_all_slots(&foreign).await;
+    let outsider = node(&Server::builder()).port(taken.port()).start().unwrap();
+    serve_all_slots(&outsider).await;
     // The client keeps asking, unless it has settled there.
-    let asked = calls(&foreign, "cluster|slots") + calls(&foreign, "cluster");
+    let asked = calls(&outsider, "cluster|slots") + calls(&outsider, "cluster");
     let has_decided = || {
-        calls(&foreign, "cluster|slots") + calls(&foreign, "cluster") > asked + 6
-            || !foreign.keys().is_empty()
+        calls(&outsider, "cluster|slots") + calls(&outsider, "cluster") > asked + 6
+            || !outsider.keys().is_empty()
     };
     assert!(eventually(GROUP_LIMIT, has_decided).await);
-    assert_eq!(foreign.keys(), Vec::<Vec<u8>>::new());
+    assert_eq!(outsider.keys(), Vec::<Vec<u8>>::new());
     let refused = redlock.lock("a").try_acquire().await.unwrap_err();
     assert!(refused.to_string().contains("another Cluster"), "{refused}");
 

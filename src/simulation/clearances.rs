@@ -93,7 +93,7 @@ async fn run_client(world: &World<'_>, index: usize, seen: &RefCell<BTreeSet<(us
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
-fn foreign_locks_wait_for_restarts_and_not_for_flushes() {
+fn external_locks_wait_for_restarts_and_not_for_flushes() {
     let seen = RefCell::default();
     for seed in 0..60 {
         world::run_beside(&draw(seed), false, async |world| {

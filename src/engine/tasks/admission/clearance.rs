@@ -11,7 +11,7 @@ use crate::quorum::{
 };
 use crate::sys::clock;
 
-/// Holds `RUN_ID SINCE END`: for foreign locks, that marker's quarantine ends at the server time `END`.
+/// Holds `RUN_ID SINCE END`: for external locks, that marker's quarantine ends at the server time `END`.
 const FLUSH_KEY: &[u8] = b"quorumlock:flushed";
 const MASTER: usize = 0;
 
@@ -73,12 +73,12 @@ impl AdmissionDriver {
         }
         let fresh = fresh?;
         let (seen, mut earlier) = (fresh.observation(), clearance.judgement);
-        let witness = earlier.and_then(|it| it.witness_against(&fresh.process(), clock::now()));
+        let marker = earlier.and_then(|it| it.marker_to_remember(&fresh.process(), clock::now()));
         let knows_of_a_loss = before.as_ref().is_ok_and(|(old, _)| records_a_loss(old));
         match before {
             // The caller outlives handles, and this one may take a restarted server for new.
-            _ if witness.is_some() && !knows_of_a_loss => {
-                self.state.borrow_mut().witnessed[MASTER] = witness;
+            _ if marker.is_some() && !knows_of_a_loss => {
+                self.state.borrow_mut().remembered[MASTER] = marker;
                 self.recheck_admission(MASTER);
             }
             Ok((old, own)) if fresh.process().continues(&own.process) => {
