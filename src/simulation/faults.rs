@@ -173,7 +173,7 @@ impl Faults {
 }
 
 impl Fault {
-    fn is_active(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         (self.1..self.2).contains(&now())
     }
 }

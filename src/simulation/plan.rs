@@ -195,6 +195,8 @@ pub(super) enum Kind {
     Mislead(usize),
     /// The slot moves to the other shard.
     Migration,
+    /// Another slot leaves the shard, over two connections that only `CLIENT LIST` shows.
+    Resharding,
     /// For clients, the node's address leads to the primary of another Cluster or group.
     Outsider(usize),
 }

@@ -72,6 +72,48 @@ fn maintenance_fails_no_try() {
 }
 
 #[test]
+fn resharding_fails_no_try_and_ends_no_hold() {
+    let brief = (1_000..2_000)
+        .step_by(25)
+        .map(|at| Fault(Resharding, at, at + 20));
+    let faults = Vec::from_iter(brief.chain([Fault(Resharding, 2_000, FOREVER)]));
+    for replicas in 2..=4 {
+        let mut plan = contended(Topology::Cluster, true, faults.clone());
+        (plan.group, plan.duration) = (plan.group.map(|it| Replicated { replicas, ..it }), 5_000);
+        keeps_its_lock(&plan);
+        plan.clients = busy(replicas, Vec::new()).clients;
+        plan.clients.push(Client {
+            wait: 0,
+            lifetime: 1_000,
+            ..client(Permit(3), 20, 100)
+        });
+        assert_eq!(pauses_less_than(200, &plan), 0);
+    }
+}
+
+#[test]
+fn resharding_hides_no_failback() {
+    let back = 1_000 + 2 * TTL;
+    let faults = vec![
+        Fault(Resharding, 0, FOREVER),
+        Fault(Failover(PROMOTED, 0), 1_000, FOREVER),
+        Fault(Failback(Return::Snapshot), back, back + 20),
+        Fault(Death(0), 1_000, back + 100),
+        super::regressions::cut(Some(1), NODES.start, 1_000, FOREVER),
+    ];
+    let plan = Plan {
+        clients: vec![client(Fenced, 20, 100); 2],
+        duration: 9_000,
+        ..contended(Topology::Cluster, true, faults)
+    };
+    let report = world::run(&plan, false);
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    let mut starts = report.history.holds.iter().map(|hold| hold.from);
+    assert!(starts.any(|from| (1_000 + TTL..back).contains(&from)));
+    assert!(starts.find(|from| *from > back + 100) > Some(back + TTL));
+}
+
+#[test]
 #[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
 fn the_search_finds_the_failbacks_that_the_count_misses() {
     for how in [Return::Snapshot, Return::Chain] {

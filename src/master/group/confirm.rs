@@ -22,6 +22,7 @@ pub(crate) struct Confirmation {
     replicas: u8,
     /// Whether the links are read around the write.
     surveys: bool,
+    is_cluster: bool,
     /// How long the server waits for its replicas, and serves nothing else on this connection.
     pub(crate) timeout: Duration,
 }
@@ -55,6 +56,7 @@ impl Group {
             key: self.confirm_key(),
             replicas: self.replicas(),
             surveys: false,
+            is_cluster: self.is_cluster(),
             // Zero would wait for ever.
             timeout: (timeout / 4 * 3).max(Duration::from_millis(1)),
         })
@@ -77,6 +79,12 @@ impl Confirmation {
         must_confirm(self.replicas) > 1
     }
 
+    /// Whether the links are listed before the write too: to tell replicas apart, or to recognize
+    /// the connections of slot migrations.
+    fn lists_twice(&self) -> bool {
+        self.surveys && (self.needs_several() || self.is_cluster)
+    }
+
     pub(crate) fn commands(&self) -> Vec<Cmd> {
         let mut wait = redis::cmd("WAIT");
         let timeout = u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX);
@@ -85,7 +93,7 @@ impl Confirmation {
             return vec![self.write(), wait];
         }
         let info = || ask(&[b"INFO", b"replication"]);
-        let older = self.needs_several().then(links::list).into_iter();
+        let older = self.lists_twice().then(links::list).into_iter();
         older
             .chain([info(), self.write(), wait, info(), links::list()])
             .collect()
@@ -109,8 +117,7 @@ impl Confirmation {
         };
         let (list, info) = (pop(self.surveys), pop(self.surveys));
         let (waited, written) = (pop(true), pop(true));
-        let (earlier_info, earlier_list) =
-            (pop(self.surveys), pop(self.surveys && self.needs_several()));
+        let (earlier_info, earlier_list) = (pop(self.surveys), pop(self.lists_twice()));
         let (needed, timeout) = (must_confirm(self.replicas), self.timeout);
         match written.and(waited)?.unwrap_or(Value::Nil) {
             Value::Int(count) if usize::try_from(count).is_ok_and(|count| count >= needed) => {}
@@ -131,10 +138,15 @@ impl Confirmation {
             links: list.as_ref().map(links::ids),
             ..links::parse_info(info, "", false)
         };
+        let (earlier_list, list) = (earlier_list?, list?);
+        let migrations = |list: &Option<Value>| list.as_ref().map_or(Vec::new(), links::migrations);
+        let later = migrations(&list);
+        let mut after = reading(info, list);
+        after.discount_migrations(&migrations(&earlier_list), &later);
         Ok(Some(Survey {
             replicas: self.replicas,
-            before: reading(earlier_info, earlier_list?),
-            after: reading(info, list?),
+            before: reading(earlier_info, earlier_list.filter(|_| self.needs_several())),
+            after,
             replication_id: field(info, "master_replid"),
         }))
     }

@@ -56,16 +56,34 @@ pub(crate) fn list() -> Cmd {
 
 /// The IDs in a reply to [`list`].
 pub(crate) fn ids(list: &Value) -> Vec<u64> {
-    numbers(list, "id=").flatten().collect()
+    numbers(list, is_link, "id=").flatten().collect()
+}
+
+/// The IDs of the connections of Redis's atomic slot migration, in a reply to [`list`].
+pub(crate) fn migrations(list: &Value) -> Vec<u64> {
+    numbers(list, |flags| flags.contains('g'), "id=")
+        .flatten()
+        .collect()
 }
 
 /// The age of the youngest link in a reply to [`list`].
 pub(crate) fn age(list: &Value) -> Option<Duration> {
-    numbers(list, "age=").min()?.map(Duration::from_secs)
+    numbers(list, is_link, "age=")
+        .min()?
+        .map(Duration::from_secs)
 }
 
-/// One field of each link. Redis 8's RDB channel, with the flag `C`, is none: `INFO` omits it.
-fn numbers<'a>(list: &'a Value, name: &'a str) -> impl Iterator<Item = Option<u64>> {
+/// Redis 8's RDB channel, with the flag `C`, is no link: `INFO` omits it.
+fn is_link(flags: &str) -> bool {
+    flags.contains('S') && !flags.contains('C')
+}
+
+/// One field of each connection whose flags are `wanted`.
+fn numbers<'a>(
+    list: &'a Value,
+    wanted: fn(&str) -> bool,
+    name: &'a str,
+) -> impl Iterator<Item = Option<u64>> {
     // A user's name need not be UTF-8.
     let field = |line: &'a [u8], name: &str| {
         let mut words = line.split(|byte| *byte == b' ');
@@ -75,9 +93,7 @@ fn numbers<'a>(list: &'a Value, name: &'a str) -> impl Iterator<Item = Option<u6
         .unwrap_or_default()
         .split(|byte| *byte == b'\n');
     lines
-        .filter(move |line| {
-            field(line, "flags=").is_some_and(|it| it.contains('S') && !it.contains('C'))
-        })
+        .filter(move |line| field(line, "flags=").is_some_and(wanted))
         .map(move |line| field(line, name)?.parse().ok())
 }
 

@@ -11,7 +11,8 @@
 //! # Calling order
 //! 1. Read the marker and the records. Then list the links, and then read the offset: `before`.
 //! 2. Write, and `WAIT`. Without a confirmation there is no verdict.
-//! 3. Read `INFO`, and then list the links again: `after`.
+//! 3. Read `INFO`, and then list the links again: `after`. In a Cluster, discount the connections
+//!    of slot migrations that are listed both before and after that `INFO`.
 //! 4. Take the [verdict](RivalCheck::verdict). Record the links and the count of `before`, never
 //!    those of `after`, by a compare-and-set of the marker and the links.
 //!
@@ -29,7 +30,7 @@ pub struct Replication {
     pub offset: u64,
     /// The lines of `INFO`, which lists links oldest first, and without their IDs.
     pub lines: Vec<ReplicaLine>,
-    /// How many links have no line, because their socket was just reset.
+    /// How many links may have no line, because their socket was just reset.
     pub omitted: usize,
     /// The links' client IDs, in any order; `None` if they were not listed.
     pub links: Option<Vec<u64>>,
@@ -122,6 +123,16 @@ impl RivalCheck<'_> {
 }
 
 impl Replication {
+    /// Takes the connections of slot migrations, which `INFO` counts without a line, out of `omitted`.
+    ///
+    /// The arguments are their IDs in a list from before and from after that `INFO`. One that is in
+    /// a single list may not have been counted, so discounting it could hide a reset socket.
+    #[cfg(any(test, feature = "client"))]
+    pub(crate) fn discount_migrations(&mut self, before: &[u64], after: &[u64]) {
+        let counted = before.iter().filter(|id| after.contains(id));
+        self.omitted = self.omitted.saturating_sub(counted.count());
+    }
+
     /// Judges by the `recorded` links, given the `offset` before a write. The verdict is `NoRival`,
     /// `Undecided` or `Promoted`.
     pub fn judge_links(&self, recorded: &[u64], offset: u64, replicas: u8) -> RivalVerdict {

@@ -62,6 +62,27 @@ fn an_omitted_line_does_not_make_a_new_link_look_recorded() {
 }
 
 #[test]
+fn a_migration_is_discounted_only_if_both_lists_have_it() {
+    for (omitted, before, after, expected) in [
+        (2, &[8, 9][..], &[9, 8][..], NoRival),
+        (1, &[8, 9], &[8], NoRival),
+        (2, &[8], &[8], Undecided),
+        (1, &[8], &[], Undecided),
+        (1, &[], &[8], Undecided),
+        (1, &[8], &[9], Undecided),
+    ] {
+        let mut reading = reading("1a 5a");
+        reading.omitted = omitted;
+        reading.discount_migrations(before, after);
+        assert_eq!(
+            check(2, &reading).verdict(),
+            expected,
+            "{before:?} {after:?}"
+        );
+    }
+}
+
+#[test]
 fn a_link_that_is_newer_than_the_write_confirms_nothing() {
     let (before, after) = (&reading("5s"), reading("5a 6a"));
     assert!(after.confirms(before, 2) && !after.confirms(before, 3));

@@ -71,6 +71,21 @@ impl Dice {
         }
     }
 
+    /// In half of all Clusters, other slots move while the rest happens.
+    pub(super) fn add_resharding(&mut self, plan: &mut Plan) {
+        if plan
+            .group
+            .is_some_and(|it| it.topology == Topology::Cluster)
+            && self.chance(50)
+        {
+            for _ in 0..3 {
+                let from = self.below(plan.duration / 2);
+                let until = from + self.pick(&[5, 300, 9_000]);
+                plan.faults.push(Fault(Kind::Resharding, from, until));
+            }
+        }
+    }
+
     /// What resembles a failback, but is none: backups, and replicas that restart or reconnect.
     fn add_maintenance(&mut self, plan: &mut Plan, group: Replicated) {
         for _ in 0..2 + self.below(4) {

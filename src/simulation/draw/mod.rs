@@ -83,6 +83,7 @@ pub(super) fn plan(seed: u64) -> Plan {
             dice.fill_faulty(&mut plan);
         }
     }
+    dice.add_resharding(&mut plan);
     plan
 }
 

@@ -47,8 +47,8 @@ impl Front for Server {
                     u8::from(group.plan.lists_links && index != OUTSIDER)
                 )
             }
-            ["CLIENT", "LIST", ..] => bulk(&state.list(index)),
-            ["INFO", "replication"] => bulk(&state.info(index)),
+            ["CLIENT", "LIST", ..] => bulk(&state.list(index, &group.migration_links())),
+            ["INFO", "replication"] => bulk(&state.info(index, group.migration_links().len())),
             ["INFO", "server"] => {
                 let reply = String::from_utf8(run()).ok()?;
                 let (_, section) = reply.split_once("\r\n")?;
@@ -113,6 +113,20 @@ impl Group {
         reply
     }
 
+    /// The lines of CLIENT LIST for each [`Kind::Resharding`] in progress.
+    fn migration_links(&self) -> Vec<String> {
+        let faults = self.faults.all();
+        let active = faults
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it.0 == Kind::Resharding && it.is_active());
+        let lines = |id| {
+            [(7777, "g"), (8888, "gC")]
+                .map(|(base, flags)| format!("id={base}{id} age=0 flags={flags}\n"))
+        };
+        active.flat_map(|(id, _)| lines(id)).collect()
+    }
+
     /// The primary that the Sentinel or node `informant` names. A stale primary names itself, and its
     /// replicas name it too.
     fn named_by(&self, state: &mut State, informant: usize) -> usize {
@@ -163,7 +177,7 @@ impl Group {
 }
 
 impl State {
-    fn info(&mut self, index: usize) -> String {
+    fn info(&mut self, index: usize, migration_links: usize) -> String {
         let node = self.node(index);
         let link = |(place, link): (usize, &Link)| {
             let (port, offset) = (link.port, link.acknowledged);
@@ -179,7 +193,7 @@ impl State {
             "{links}role:{}\r\nconnected_slaves:{}\r\nmaster_replid:{}\r\n\
              master_repl_offset:{}\r\nsecond_repl_offset:{}\r\nmaster_replid2:{}\r\n",
             node.upstream.map_or("master", |_| "slave"),
-            node.links.len(),
+            node.links.len() + migration_links,
             node.id,
             node.offset,
             node.previous.map_or(-1, |_| 1),
@@ -188,7 +202,7 @@ impl State {
     }
 
     /// The reply to CLIENT LIST, whose order is not that of INFO.
-    fn list(&mut self, index: usize) -> String {
+    fn list(&mut self, index: usize, migration_links: &[String]) -> String {
         let line = |link: &Link| {
             let (id, age) = (link.id, now() / 1_000 - link.since / 1_000);
             let channel = link
@@ -196,7 +210,7 @@ impl State {
                 .then(|| format!("id=9999{id} age={age} flags=SC\n"));
             format!("id={id} age={age} flags=S\n{}", channel.unwrap_or_default())
         };
-        self.node(index).links.iter().rev().map(line).collect()
+        String::from_iter(self.node(index).links.iter().rev().map(line)) + &migration_links.concat()
     }
 
     /// The reply to WAIT; `None` while it blocks.

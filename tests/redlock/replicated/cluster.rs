@@ -1,11 +1,12 @@
 //! Locks in a cluster: every key is in the slot of the prefix's hash tag.
 
-use super::{KEY, PREFIX, SHORT_MAX_TTL, acquire, admit, admitted, builder};
+use super::replication::assert_locks;
+use super::{KEY, PREFIX, SHORT_MAX_TTL, acquire, admit, admitted, builder, command};
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::restarts::{is_quarantined, until};
-use crate::support::{block_on, completes, secs};
+use crate::support::{block_on, completes, eventually, secs};
 use quorumlock::{Fence, Period, Redlock, Released};
-use quorumlock_masters::{Cluster, Reply, Server, Wire};
+use quorumlock_masters::{Cluster, Flavour, Reply, Server, Wire};
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
@@ -138,7 +139,7 @@ fn every_kind_of_lock_works_within_the_slot_of_the_prefix() {
 
 /// Subscribes to the names of all keys that are written, including those that are soon deleted.
 fn watch_keys(node: &Server) -> Wire {
-    super::command(node, "CONFIG SET notify-keyspace-events EA");
+    command(node, "CONFIG SET notify-keyspace-events EA");
     let mut feed = Wire::connect(node.address(), GROUP_LIMIT).unwrap();
     feed.call(&["PSUBSCRIBE", "__keyevent@*"]).unwrap();
     feed
@@ -209,6 +210,51 @@ fn prefixes_with_different_tags_do_not_disturb_each_other() {
             assert!(!next.unwrap().fence_may_repeat());
         }
     });
+}
+
+async fn locks_while_another_slot_leaves(replicas: usize) {
+    let cluster = Cluster::with(replicas, &Server::builder().flavour(Flavour::Redis8));
+    let running = admitted(&cluster.url(), LONG).await;
+    let holder = acquire(&running, "held").await;
+    let [source, target] = [KEY, "{a}"].map(|key| &cluster[cluster.primary(key)]);
+    // The slot's snapshot outlasts the test.
+    command(source, "MSET {b}1 x {b}2 x");
+    command(source, "CONFIG SET rdb-key-save-delay 300000000");
+    let slot = cluster.slot("{b}");
+    command(target, &format!("CLUSTER MIGRATION IMPORT {slot} {slot}"));
+    let is_migrating = || {
+        command(source, "CLIENT LIST TYPE replica")
+            .matches(" flags=g")
+            .count()
+            == 2
+    };
+    assert!(eventually(GROUP_LIMIT, is_migrating).await);
+
+    holder.extend(LONG).await.unwrap();
+    assert_locks(&running).await;
+    assert_locks(&connect_with(builder(&cluster.url(), LONG)).await).await;
+
+    // Links that are replaced meanwhile are still noticed.
+    let list = command(source, "CLIENT LIST TYPE replica");
+    let links = list.lines().filter(|line| line.contains(" flags=S"));
+    let kills =
+        links.map(|line| format!("CLIENT KILL ID {}\r\n", &line[3..line.find(' ').unwrap()]));
+    let mut wire = Wire::connect(source.address(), GROUP_LIMIT).unwrap();
+    wire.send(String::from_iter(kills).as_bytes()).unwrap();
+    until(&running, 0, is_quarantined).await;
+    assert!(is_migrating());
+}
+
+#[test]
+#[ignore = "needs redis-8"]
+fn resharding_pauses_nothing_with_two_replicas() {
+    block_on(locks_while_another_slot_leaves(2));
+}
+
+#[test]
+#[ignore = "long; needs redis-8"]
+fn resharding_pauses_nothing_with_three_replicas() {
+    block_on(locks_while_another_slot_leaves(3));
 }
 
 /// The documented limit (A8): the marker stays, and nothing shows that a lock has left.

@@ -147,25 +147,35 @@ impl AdmissionDriver {
     }
 
     /// One confirmed reading of a group. The first lists the links before `INFO`, and others after it.
+    /// In a Cluster those list them before it too, to recognize slot migrations.
     async fn read_primary(
         &self,
         master: usize,
         source: &Source,
         is_first: bool,
     ) -> Result<Snapshot, Fault> {
+        let lists_before =
+            source.lists_links && (is_first || self.engine.group(master).is_cluster());
+        let lists_after = source.lists_links && !is_first;
         let mut commands = vec![swap(&source.keys, &[])];
+        commands.extend(lists_before.then(links::list));
         commands.extend(ServerReport::commands(true));
-        let place = if is_first { 1 } else { commands.len() };
-        if source.lists_links {
-            commands.insert(place, links::list());
+        commands.extend(lists_after.then(links::list));
+        let mut replies = self.engine.query_many(master, commands).await?.into_iter();
+        let stored = swapped(&into_result(replies.next())?)?.1;
+        let earlier = lists_before
+            .then(|| into_result(replies.next()))
+            .transpose()?;
+        let later = lists_after
+            .then(|| into_result(replies.next_back()))
+            .transpose()?;
+        let mut report = ServerReport::parse(replies.as_slice())?;
+        if let (Some(earlier), Some(later)) = (&earlier, &later) {
+            let [earlier, later] = [earlier, later].map(links::migrations);
+            report.replication.discount_migrations(&earlier, &later);
         }
-        let mut replies = self.engine.query_many(master, commands).await?;
-        let list = (place < replies.len() && source.lists_links).then(|| replies.remove(place));
-        let stored = swapped(&into_result(replies.first().cloned())?)?.1;
-        let report = ServerReport::parse(&replies[1..])?;
         let mut snapshot = Snapshot::new(report, source.keys.clone(), stored, true);
-        if source.lists_links {
-            let list = into_result(list)?;
+        if let Some(list) = later.or(earlier) {
             snapshot.report.replication.links = Some(links::ids(&list));
             snapshot.link_age = links::age(&list);
         }

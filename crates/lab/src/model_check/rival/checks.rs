@@ -13,6 +13,7 @@ const ONE: Rivals = Rivals {
     replicas: 2,
     clients: &[Links],
     new_links: 3,
+    migrations: 0,
     has_record: true,
     uncounted: true,
     variant: Variant::Full,
@@ -30,6 +31,11 @@ const UPGRADE: Rivals = Rivals {
 const FIVE: Rivals = Rivals {
     replicas: 4,
     new_links: 1,
+    ..ONE
+};
+const RESHARDING: Rivals = Rivals {
+    new_links: 1,
+    migrations: 2,
     ..ONE
 };
 
@@ -73,7 +79,7 @@ const fn broken(
     }
 }
 
-pub(in super::super) const ALL: [CheckSpec; 10] = [
+pub(in super::super) const ALL: [CheckSpec; 12] = [
     upheld(
         "group-links",
         "a replaced primary is noticed by its replication links",
@@ -84,6 +90,11 @@ pub(in super::super) const ALL: [CheckSpec; 10] = [
         "group-links-mixed",
         "the same beside a client that can only count",
         MIXED,
+    ),
+    upheld(
+        "group-links-resharding",
+        "the same while other slots leave the shard",
+        RESHARDING,
     ),
     upheld(
         "group-links-upgrade",
@@ -122,6 +133,12 @@ pub(in super::super) const ALL: [CheckSpec; 10] = [
         "WAIT counts a replica that reconnects twice",
         FIVE,
         Variant::WaitAlone,
+    ),
+    broken(
+        "group-links-one-list",
+        "a slot migration is discounted although only one list has it",
+        RESHARDING,
+        Variant::EitherList,
     ),
     broken(
         "group-replica-returns",

@@ -39,6 +39,7 @@ struct Reading {
     lines: Set,
     acknowledged: Set,
     omitted: Set,
+    migrating: Set,
     syncs: u8,
 }
 
@@ -119,7 +120,7 @@ impl Reading {
         };
         let mut report = Replication::default();
         report.lines = members(self.lines & !self.omitted).map(line).collect();
-        report.omitted = members(self.omitted).count();
+        report.omitted = members(self.omitted).count() + members(self.migrating).count();
         (report.links, report.full_syncs) = (links.map(ids), Some(self.syncs.into()));
         report
     }
@@ -162,6 +163,7 @@ impl Rivals {
         let own = &mut after.state.clients[index];
         let reading = Reading {
             lines: state.listed,
+            migrating: state.migrating,
             syncs: state.syncs,
             ..Reading::default()
         };
@@ -205,7 +207,14 @@ impl Rivals {
         let (state, lists) = (next.state, self.clients[index] == Rule::Links);
         let (mut own, replicas) = (state.clients[index], self.replicas);
         let before = own.before.report(&state, lists.then_some(own.before.lines));
-        let after = own.after.report(&state, lists.then_some(state.listed));
+        let mut after = own.after.report(&state, lists.then_some(state.listed));
+        // The library does this where it parses the replies.
+        let earlier = std::mem::take(&mut own.before.migrating);
+        let discounted = match self.variant {
+            Variant::EitherList => earlier | state.migrating,
+            _ => earlier & state.migrating,
+        };
+        after.omitted = after.omitted.saturating_sub(members(discounted).count());
         let recorded = own.records.links.map(ids);
 
         let extends = self.majority() == 2

@@ -51,6 +51,8 @@ pub(super) enum Variant {
     OldestLink,
     /// `WAIT` alone confirms a write.
     WaitAlone,
+    /// A slot migration's connection is discounted if either list has it.
+    EitherList,
 }
 
 /// The model and its bounds.
@@ -61,6 +63,8 @@ pub(super) struct Rivals {
     pub(super) clients: &'static [Rule],
     /// Returns of a replica, and backups.
     pub(super) new_links: u8,
+    /// The connections of slot migrations, which `INFO` counts like reset sockets.
+    pub(super) migrations: u8,
     /// Whether the links are recorded from the start.
     pub(super) has_record: bool,
     /// Whether a replica can return uncounted: from an old snapshot, through another replica, or
@@ -82,6 +86,9 @@ pub(super) struct State {
     /// The replicas that have a rival's history.
     diverged: Set,
     syncs: u8,
+    /// The open connections of slot migrations, which have IDs of their own.
+    migrating: Set,
+    next_migration: u8,
     records: Records,
     /// A rival has written since the marker's time.
     has_missed: bool,
@@ -103,6 +110,8 @@ pub(super) enum Step {
         is_counted: bool,
     },
     RivalWrites(Set),
+    BeginMigration,
+    EndMigration(u8),
     Client(usize, client::Step),
 }
 
@@ -133,8 +142,12 @@ impl Rivals {
         };
         let clients = Vec::from_iter(self.clients.iter().map(rule)).join(" and ");
         let (replicas, links) = (self.replicas, self.new_links);
+        let migrations = match self.migrations {
+            0 => String::new(),
+            count => format!("; connections of slot migrations: {count}"),
+        };
         format!(
-            "a primary with {replicas} replicas, {clients}; new links: {links}; any writes of a rival"
+            "a primary with {replicas} replicas, {clients}; new links: {links}{migrations}; any writes of a rival"
         )
     }
 
@@ -171,6 +184,8 @@ impl World for Rivals {
         found.extend(members(state.listed & !state.alive).map(Step::Unlist));
         let majorities = subsets(away).filter(|set| set.count_ones() == self.majority());
         found.extend(majorities.map(Step::RivalWrites));
+        found.extend((state.next_migration < self.migrations).then_some(Step::BeginMigration));
+        found.extend(members(state.migrating).map(Step::EndMigration));
         if state.next_link < self.replicas + self.new_links {
             let link = |is_counted| {
                 move |replica| Step::Link {
@@ -221,6 +236,11 @@ impl World for Rivals {
                 (state.has_missed, state.tainted) = (true, Set::MAX >> (8 - state.next_link));
                 state.clients.iter_mut().for_each(Client::handle_rival);
             }
+            Step::BeginMigration => {
+                state.migrating |= 1 << state.next_migration;
+                state.next_migration += 1;
+            }
+            Step::EndMigration(id) => state.migrating &= !(1 << id),
             Step::Client(index, step) => self.client_step(&mut after, index, step),
         }
         after
@@ -285,6 +305,8 @@ impl World for Rivals {
                 format!("replica {replica} gets link {link}, {how} a full synchronization")
             }
             Step::RivalWrites(_) => "a rival grants the lock".to_owned(),
+            Step::BeginMigration => format!("slot migration {} connects", state.next_migration),
+            Step::EndMigration(id) => format!("slot migration {id} ends"),
             Step::Client(index, step) => format!("{} {}", ["a", "b"][index], step.describe()),
         }
     }
