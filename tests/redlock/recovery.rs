@@ -97,6 +97,33 @@ async fn an_acquisition_follows_a_failover_from_a_slow_primary() {
 }
 
 #[tokio::test]
+async fn a_slow_demoted_primary_is_left_under_an_acl_of_exact_keys() {
+    let run = async |is_held: bool| {
+        let network = Network::start(2);
+        let user = ["ACL", "SETUSER", "default", "resetkeys", "~a"];
+        network[0].command(&user).unwrap();
+        let balancer = Balancer::to(&network[0]).await;
+        *balancer.target.lock().unwrap() = network.relays[0].address();
+        let builder = Redlock::builder()
+            .master(balancer.url.as_str())
+            .restarts(Restarts::Off);
+        let builder = builder.attempt_timeout(ms(200)).connect_timeout(secs(10));
+        let redlock = builder.without_wake_ups().connect().await.unwrap();
+        if is_held {
+            crate::fixture::steal(&network[..1], "a");
+        }
+        network.answers(Rule::Delay(ms(300)));
+        redlock.lock("a").wait(secs(2)).acquire().await.unwrap_err();
+        let is_unchanged = || network[0].get("a") == is_held.then(|| b"thief".to_vec());
+        assert!(crate::support::eventually(secs(10), is_unchanged).await);
+        balancer.fail_over(&network[0], &network[1]);
+        let _guard = redlock.lock("a").wait(secs(10)).acquire().await.unwrap();
+        assert!(network[1].exists("a"));
+    };
+    tokio::join!(run(false), run(true));
+}
+
+#[tokio::test]
 async fn an_extension_and_a_release_follow_a_failover() {
     for extend in [true, false] {
         let fleet = Fleet::start(2);

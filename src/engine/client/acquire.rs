@@ -13,7 +13,7 @@ use crate::answer::{Answer, answers, failure};
 use crate::engine::shared::{Acquire, AcquireRequest, AttemptResult, Claim, LockState, Refusal};
 use crate::error::ErrorKind;
 use crate::master::commands::parse::Acquired;
-use crate::master::{Fault, FaultKind, Key, ask, raise, spread};
+use crate::master::{Fault, FaultKind, Key, Script, raise, spread};
 use crate::quorum::wait::waiter::{Refused, slow_masters};
 use crate::quorum::{
     AcquireOutcome, AcquireRound, Attempt, Extension, Fanout, Fence, FencedRound, Members, Moment,
@@ -105,13 +105,8 @@ impl Run {
             (Phase::New, true) => {
                 self.phase = Phase::RollCall;
                 // It is a write, so that a demoted primary refuses it and its socket is replaced.
-                let absent = [
-                    self.claim.keys.first(),
-                    self.claim.token.as_str().as_bytes(),
-                ]
-                .concat();
                 for master in cx.links.voters(now).iter() {
-                    let write = Command::one(ask(&[b"PEXPIRE", &absent, b"1"]));
+                    let write = Command::one(Script::RollCall.eval(self.claim.keys.iter().take(1)));
                     self.requests
                         .send(&mut cx.links[master], write, Replay::Always);
                 }

@@ -116,6 +116,9 @@ scripts! {
     /// first for a server that is out of memory. The SET removes that expiry. Its failure is ignored,
     /// since a user who never extends may lack the permission.
     Touch = "touch",
+    /// KEYS: lock. Returns 0 after a write that changes nothing, whether or not the key exists. A
+    /// replica refuses it. It names the lock because an ACL may allow no other key.
+    RollCall = "roll_call",
 }
 
 impl Script {

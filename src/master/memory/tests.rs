@@ -76,7 +76,8 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
     let stored_value = draw.of(&["x", "-3", "0", "2", "9007199254740991", "9007199254740992"]);
     let same = |cmd: Cmd| (cmd.clone(), cmd);
     let floors = draw.of(&[false, true]);
-    match draw.below(22) {
+    match draw.below(23) {
+        22 => same(Script::RollCall.eval([name].iter())),
         21 => same(Script::Existing.eval(["a", "b"].iter())),
         17 | 18 => same(acquire_floored(&set, &token, ttl)),
         19 | 20 => same(

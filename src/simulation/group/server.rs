@@ -92,7 +92,7 @@ impl Group {
         let (before, reply) = (server.snapshot(), run());
         let script = (words[0] == b"EVAL").then(|| script_name(&words[1]));
         // A replica refuses the roll call, although it changes nothing.
-        let is_refused = node.upstream.is_some() && words[0] == b"PEXPIRE";
+        let is_refused = node.upstream.is_some() && script.as_deref() == Some("RollCall");
         if script.as_deref() != Some("Touch") && !is_refused && server.snapshot() == before {
             return reply;
         }
