@@ -38,7 +38,7 @@ pub struct Builder {
     attempt_timeout: Option<Duration>,
     connect_timeout: Option<Duration>,
     connect_grace: Duration,
-    max_ttl: Duration,
+    max_ttl: Option<Duration>,
     next_max_ttl: Option<Duration>,
     retry: (Duration, Duration),
     long_pause: Option<Duration>,
@@ -88,7 +88,7 @@ impl Builder {
             attempt_timeout: None,
             connect_timeout: None,
             connect_grace: Duration::from_millis(100),
-            max_ttl: DEFAULT_MAX_TTL,
+            max_ttl: None,
             next_max_ttl: None,
             retry: (Duration::from_millis(10), Duration::from_millis(250)),
             long_pause: None,
@@ -213,7 +213,7 @@ impl Builder {
     /// same value. New masters record it when the first handle connects, and another value is then a
     /// configuration error until [`Redlock::set_max_ttl`] has changed the record.
     pub fn max_ttl(mut self, ttl: Duration) -> Self {
-        self.max_ttl = ttl;
+        self.max_ttl = Some(ttl);
         self
     }
 
@@ -360,7 +360,7 @@ impl Builder {
         };
         let admission = AdmissionConfig {
             masters: masters.len(),
-            longest_ttl: stored_max_ttl(self.max_ttl),
+            longest_ttl: stored_max_ttl(self.max_ttl.unwrap_or(DEFAULT_MAX_TTL)),
             drift: Drift::from_ppm(self.drift_ppm),
             policy: self.restarts.policy(),
         };
@@ -372,6 +372,7 @@ impl Builder {
                 ..admission
             },
             markers: MarkerEditor::new(admission, next),
+            is_max_ttl_stated: self.max_ttl.is_some(),
             groups: self.groups()?,
             watchful: self.restarts == Restarts::Watchful,
             fence_jump: self.fence_jump.map_or_else(fence_jump_variable, Ok)?,
@@ -409,7 +410,8 @@ impl Builder {
 
     /// The longest TTL of a request: the shorter value while the maximum TTL is being changed.
     fn ttl_limit(&self) -> Duration {
-        stored_max_ttl(self.max_ttl.min(self.next_max_ttl.unwrap_or(Duration::MAX)))
+        let current = self.max_ttl.unwrap_or(DEFAULT_MAX_TTL);
+        stored_max_ttl(current.min(self.next_max_ttl.unwrap_or(Duration::MAX)))
     }
 
     fn endpoints(&self) -> Result<Vec<(Endpoint, String)>, Error> {

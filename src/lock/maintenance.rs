@@ -83,18 +83,21 @@ impl Redlock {
     ///
     /// The caller asserts that these servers have lost no lock that may still be held. That is true
     /// in a new deployment and for a newly added master, but not for one just restored from a
-    /// backup. Masters without a maximum TTL record this handle's. `Granted` means admitted; masters
-    /// that were not selected are `Unanswered`.
+    /// backup. `Granted` means admitted; masters that were not selected are `Unanswered`.
+    ///
+    /// The masters record this handle's maximum TTL. It replaces another one, with a warning, only if
+    /// it was [set](crate::Builder::max_ttl). While clients run, use [`set_max_ttl`](Self::set_max_ttl).
     ///
     /// A replicated group that is the only master needs this call once, before or after its first
     /// use. The caller then also asserts that it has lost no period's record, so at-most-once jobs
-    /// are no longer refused. If a client has met it before, tokens [jump](crate::Builder::fence_jump).
+    /// are no longer refused. If a client has met it before, tokens [jump](crate::Builder::fence_jump),
+    /// except during the quarantine that follows the addition of `replicas` to its URL.
     ///
     /// # Errors
     /// - [`ErrorKind::Unreachable`]: a selected master could not be admitted (the others were), or
     ///   none could.
     /// - [`ErrorKind::BadConfiguration`]: an index is out of range, or the masters record another
-    ///   maximum TTL.
+    ///   maximum TTL and this handle has set none.
     /// - [`ErrorKind::Closed`]: called in a fork of the process that built the handle.
     ///
     /// # Cancel safety

@@ -2,7 +2,7 @@
 
 use super::checks::Check;
 use super::history::{OnDrop, Outage};
-use super::plan::{Data, NEXT_MAX_TTL, Procedure, TIMEOUT};
+use super::plan::{Data, NEXT_MAX_TTL, Procedure, TIMEOUT, TTL};
 use super::time::{now, sleep, span, together, unless};
 use super::world::{Settings, World};
 use crate::engine::Membership;
@@ -57,6 +57,13 @@ pub(super) async fn follow(world: &World<'_>, procedure: &Procedure) {
         Procedure::AddReplica => {
             roll_out(world, |settings| settings.unstated_replicas = 0).await;
             repair(world).await;
+        }
+        Procedure::StateReplicas => {
+            sleep(2 * TTL).await;
+            roll_out(world, |settings| settings.states_replicas = true).await;
+            world.group().expect_quarantine(world);
+            sleep(TTL / 4).await;
+            run(world, async |redlock| redlock.admit_masters(&[]).await).await;
         }
         Procedure::ChangeMaxTtl => change_max_ttl(world).await,
         Procedure::BoundFences => {

@@ -128,6 +128,8 @@ pub(super) enum Procedure {
     Forget,
     /// Tells all clients of the group's last replica, which a fault keeps down until then.
     AddReplica,
+    /// Adds `replicas` to the URL of a group with old links, and runs `masters admit`.
+    StateReplicas,
 }
 
 /// What a master has after a restart.
@@ -189,6 +191,9 @@ pub(super) enum Kind {
     Flap(usize),
     /// A backup is attached to the primary, as by `redis-cli --rdb`.
     Dump,
+    /// The primary's links date from the start of the history. After a restart of all nodes from a
+    /// backup, that is a move of the address to a copy of the group that has been running.
+    OldLinks,
     /// The primary runs `CONFIG RESETSTAT`.
     ResetStatistics,
     /// The Sentinel, or node of the other shard, names a wrong primary.

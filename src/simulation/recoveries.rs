@@ -1,9 +1,12 @@
 //! Plans that show what is right again after a loss, and what needs the operator.
 
+use super::checks::Check;
 use super::failovers::contended;
 use super::group::NODES;
 use super::history::History;
-use super::plan::{Client, Data, Fault, Job::*, Kind::*, Millis, Plan, Procedure, Replicated};
+use super::plan::{
+    Client, Data, FOREVER, Fault, Job::*, Kind::*, Millis, Plan, Procedure, Replicated, TTL,
+};
 use super::regressions::{client, cut, passes, plan};
 use super::world;
 use crate::config::Topology;
@@ -92,5 +95,61 @@ fn a_replica_is_added_after_the_url_counts_it() {
             procedure: Some(Procedure::AddReplica),
             ..plan
         });
+    }
+}
+
+#[test]
+fn tokens_continue_when_replicas_is_added_to_the_url() {
+    let history = history(&Plan {
+        clients: vec![client(Fenced, 20, 200)],
+        procedure: Some(Procedure::StateReplicas),
+        ..contended(Topology::Single, true, Vec::new())
+    });
+    let (fence, at) = history.fences.values().flatten().max().unwrap();
+    assert!(*fence < 1_000 && *at > 12_000, "{fence} at {at}");
+    let mut pairs = history.holds.windows(2);
+    assert!(pairs.all(|pair| pair[1].from < pair[0].until + TTL));
+}
+
+/// The holder stays at the old group, and a new client is the first at its copy.
+#[test]
+fn a_move_to_a_copy_is_safe_only_with_the_documented_step() {
+    let (primary, at) = (NODES.start, 3 * TTL);
+    let kill_links = vec![Flap(primary + 1), Flap(primary + 2)];
+    for (replicas, step) in [
+        (2, vec![]),
+        (2, kill_links),
+        (1, vec![Restart(primary, Data::Kept)]),
+    ] {
+        let mut plan = contended(
+            Topology::Single,
+            true,
+            vec![
+                cut(Some(0), primary, at, FOREVER),
+                Fault(Death(1), 100, at + 300),
+                Fault(OldLinks, at + 100, at + 100),
+            ],
+        );
+        let group = Replicated {
+            replicas,
+            ..plan.group.unwrap()
+        };
+        (plan.group, plan.duration) = (Some(group), at + 2 * TTL);
+        plan.faults.extend(
+            group
+                .nodes()
+                .map(|node| Fault(Restart(node, Data::Backup), at, at + 20)),
+        );
+        plan.faults
+            .extend(step.iter().map(|kind| Fault(*kind, at + 150, at + 170)));
+        if step.is_empty() {
+            let found = world::run(&plan, false).violations;
+            assert!(
+                found.iter().any(|it| it.check == Check::Holders),
+                "{found:?}"
+            );
+        } else {
+            assert!(history(&plan).holds.last().unwrap().from > at + TTL);
+        }
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct Settings {
     pub(super) next_max_ttl: Option<Millis>,
     /// How many of the group's replicas its URL does not count yet.
     pub(super) unstated_replicas: u8,
+    /// Whether that URL has `replicas` at all.
+    pub(super) states_replicas: bool,
 }
 
 pub(super) struct World<'a> {
@@ -129,6 +131,7 @@ impl<'a> World<'a> {
                 max_ttl: TTL,
                 next_max_ttl: None,
                 unstated_replicas: u8::from(plan.procedure == Some(Procedure::AddReplica)),
+                states_replicas: plan.procedure != Some(Procedure::StateReplicas),
             })),
             backups: RefCell::default(),
         }
@@ -213,6 +216,7 @@ impl<'a> World<'a> {
             address.group.replicas = address
                 .group
                 .replicas
+                .filter(|_| settings.states_replicas)
                 .map(|all| all - settings.unstated_replicas);
             address
         };
@@ -308,6 +312,7 @@ impl<'a> World<'a> {
             Kind::Failover(node, delay) => self.group().fail_over(self, node, delay, *until).await,
             Kind::Failback(how) => self.group().fail_back(self, how, *until).await,
             Kind::Dump => self.group().disturb_count(self, Some(*until)),
+            Kind::OldLinks => self.group().age_links(),
             Kind::ResetStatistics => self.group().disturb_count(self, None),
             Kind::Migration => self.group().migrate(self, *until).await,
             Kind::Restart(master, data) => self.restart(master, data, *until).await,
@@ -334,17 +339,20 @@ impl<'a> World<'a> {
             Kind::ForceRelease => operator::force_release(self).await,
             Kind::Death(client) => self.hosts[client].death.notify_waiters(),
             Kind::Pause(client, threads) => self.hosts[client].pause(threads, until - from),
-            Kind::Misconfigured(max_ttl) => {
-                let mut settings = self.current_settings();
-                settings.max_ttl = max_ttl;
-                let _handle = self.visitor(&settings);
-                sleep_until(*until).await;
-            }
+            Kind::Misconfigured(max_ttl) => self.visit_with(max_ttl, *until).await,
             _ => {}
         }
     }
 
-    fn group(&self) -> &Group {
+    /// Keeps a client with this maximum TTL connected.
+    async fn visit_with(&self, max_ttl: Millis, until: Millis) {
+        let mut settings = self.current_settings();
+        settings.max_ttl = max_ttl;
+        let _handle = self.visitor(&settings);
+        sleep_until(until).await;
+    }
+
+    pub(super) fn group(&self) -> &Group {
         self.group.as_ref().expect("a plan with a group")
     }
 

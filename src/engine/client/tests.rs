@@ -41,6 +41,7 @@ impl Fixture {
         };
         let settings = Settings {
             fence_jump: true,
+            is_max_ttl_stated: true,
             quorum_config: QuorumConfig {
                 masters,
                 timeout: Some(TIMEOUT),

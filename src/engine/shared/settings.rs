@@ -12,6 +12,8 @@ pub(crate) struct Settings {
     /// TTLs, and `markers` the longer, which sets the quarantine.
     pub(crate) admission: AdmissionConfig,
     pub(crate) markers: MarkerEditor,
+    /// Whether the caller has set the maximum TTL. A default never replaces a recorded one.
+    pub(crate) is_max_ttl_stated: bool,
     /// How each master is replicated.
     pub(crate) groups: Vec<Arc<Group>>,
     /// Whether each grant is followed by a read of the restart marker.

@@ -125,17 +125,21 @@ impl Maintenance {
     /// That says nothing about fencing counters, except on a group that is the only master.
     pub(crate) async fn admit(&self, masters: Members) -> Vec<Answer> {
         let editor = self.engine.core.settings.markers;
-        let before = self.diagnose(RestartPolicy::Usual).await;
-        let dispute = |it: &Diagnosis| {
-            it.fault
-                .clone()
-                .filter(|_| it.max_ttl.is_some_and(|ttl| !editor.accepts(ttl)))
-        };
-        if before.iter().any(|it| dispute(it).is_some()) {
-            return before
-                .iter()
-                .map(|it| dispute(it).map_or(Answer::Unanswered, Answer::Failed))
-                .collect();
+        let is_stated = self.engine.core.settings.is_max_ttl_stated;
+        let mut before = self.diagnose(RestartPolicy::Usual).await;
+        let is_disputed = |it: &Diagnosis| it.max_ttl.is_some_and(|ttl| !editor.accepts(ttl));
+        if before.iter().any(is_disputed) {
+            if !is_stated {
+                let faults = before
+                    .iter()
+                    .map(|it| it.fault.clone().filter(|_| is_disputed(it)));
+                return faults
+                    .map(|it| it.map_or(Answer::Unanswered, Answer::Failed))
+                    .collect();
+            }
+            // A marker with another maximum TTL is not judged, and so shows no quarantine.
+            self.replace_max_ttl(masters, &before).await;
+            before = self.diagnose(RestartPolicy::Usual).await;
         }
         let state = self.survey(RestartPolicy::Usual).await;
         let writes: &[Write] = match state.machine.is_new() {
@@ -143,7 +147,9 @@ impl Maintenance {
             false => &[Write::AdmitByHand],
         };
         let change = async |master, old: &Snapshot| {
-            self.check_max_ttl(old)?;
+            if !is_stated {
+                self.check_max_ttl(old)?;
+            }
             let orders = writes
                 .iter()
                 .map(|write| Order::new(*write, None, &editor.config()));
@@ -162,6 +168,37 @@ impl Maintenance {
         let answers = self.rewrite(masters, change).await;
         self.report_admission(&before, &answers);
         answers
+    }
+
+    /// Records this handle's maximum TTL on those of `masters` that have another, and warns of each
+    /// master that had another `before`.
+    async fn replace_max_ttl(&self, masters: Members, before: &[Diagnosis]) {
+        let editor = self.engine.core.settings.markers;
+        let accepted = before
+            .iter()
+            .filter_map(|it| it.max_ttl)
+            .find(|ttl| editor.accepts(*ttl));
+        let new = accepted.unwrap_or(editor.current_max_ttl());
+        let other = |master: usize| before[master].max_ttl.filter(|ttl| !editor.accepts(*ttl));
+        let targets = masters.iter().filter(|master| other(*master).is_some());
+        let change =
+            async |_, old: &Snapshot| Ok(old.with_max_ttl(new).unwrap_or_else(|| old.clone()));
+        let answers = self.rewrite(targets.collect(), change).await;
+        for (master, answer) in answers.iter().enumerate() {
+            let Some(old) = other(master) else { continue };
+            let number = master + 1;
+            self.engine.notice(match answer.is_granted() {
+                true => format!(
+                    "warning: the maximum TTL of master {number} has changed from {old:?} to \
+                     {new:?}; clients with the old one are unsafe until they reconnect, and are \
+                     refused then"
+                ),
+                false => format!(
+                    "warning: master {number} records a maximum TTL of {old:?}, not {new:?}; all \
+                     masters and clients need the same"
+                ),
+            });
+        }
     }
 
     fn report_admission(&self, before: &[Diagnosis], answers: &[Answer]) {

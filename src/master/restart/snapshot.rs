@@ -55,9 +55,14 @@ impl Snapshot {
             may_be_replaced || self.keys.len() > 1 && self.stored[1] != self.replication_id();
         // With `replicas=0`, a server that shows no replication is like any single server.
         let is_plain = self.keys.len() == 1 && !self.report.replicated;
+        // `replicas` is new in the URL. Old links would end that quarantine before the operator
+        // could admit the group, and its fencing tokens would jump.
+        let has_become_a_group = self.stored[1].is_empty() && seen.live_marker().is_some();
         seen.group = self.is_group.then_some(GroupEvidence {
             may_be_new: is_plain || self.is_declared_new() && !may_be_replaced,
-            link_age: self.link_age.filter(|_| !self.may_have_migrated()),
+            link_age: self
+                .link_age
+                .filter(|_| !self.may_have_migrated() && !has_become_a_group),
         });
         seen
     }

@@ -34,7 +34,8 @@ pub struct Observation {
 pub(crate) struct GroupEvidence {
     /// An operator has recorded that it was never used, or it has no replication.
     pub(crate) may_be_new: bool,
-    /// The age of its youngest replication link, if its data has not moved between groups.
+    /// The age of its youngest replication link, unless its data may have moved between groups, or
+    /// clients have used it as a plain server until now.
     pub(crate) link_age: Option<Duration>,
 }
 

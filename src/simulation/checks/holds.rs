@@ -2,7 +2,9 @@
 
 use super::super::health::Health;
 use super::super::history::{History, Hold, Open, Outage, Request};
-use super::super::plan::{FOREVER, Job, Kind, MAX_HOLD, MIN_VALIDITY, Millis, TTL, Usage};
+use super::super::plan::{
+    FOREVER, Job, Kind, MAX_HOLD, MIN_VALIDITY, Millis, Procedure, TTL, Usage,
+};
 use super::super::time::{now, sleep, span};
 use super::super::world::World;
 use super::Check;
@@ -267,7 +269,11 @@ fn check_backing(world: &World<'_>, history: &mut History, request: &Request, he
     };
     let backs =
         |server: &usize| has_keys_on(world, *server, held, held.remaining()) || has_lost(*server);
+    // Until that procedure ends, only clients that use the primary as a plain server get locks.
+    let is_plain =
+        world.plan.procedure == Some(Procedure::StateReplicas) && !history.procedure_done;
     let backs = |master: &&usize| match world.plan.group.filter(|_| **master == 0) {
+        Some(_) if is_plain => backs(&world.server_index(0)),
         Some(group) => {
             has_lost(0)
                 || group

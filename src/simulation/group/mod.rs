@@ -138,6 +138,9 @@ impl Group {
 
     /// Does what `masters start` does, unless the operator is going to admit the group.
     fn declare_new(&self, world: &World<'_>) {
+        if world.plan.procedure == Some(Procedure::StateReplicas) {
+            return;
+        }
         if world.plan.procedure == Some(Procedure::Admit) || !self.plan.confirms {
             return Self::record_quarantine(world);
         }

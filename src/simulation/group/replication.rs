@@ -118,6 +118,20 @@ impl Group {
         self.handle_count_change(world, state, primary);
     }
 
+    pub(in crate::simulation) fn age_links(&self) {
+        let state = &mut *lock(&self.state);
+        for link in &mut state.node(state.primary).links {
+            link.since = 0;
+        }
+    }
+
+    /// Records that the manual announces one quarantine for the operator's latest step.
+    pub(in crate::simulation) fn expect_quarantine(&self, world: &World<'_>) {
+        let state = &mut *lock(&self.state);
+        state.node(state.primary).is_blameless = false;
+        Self::record_quarantine(world);
+    }
+
     /// That justifies a quarantine only for clients that cannot list the links.
     fn handle_count_change(&self, world: &World<'_>, state: &mut State, primary: usize) {
         if self.plan.replicas > 1 && !self.plan.lists_links {

@@ -129,6 +129,25 @@ async fn a_wrong_max_ttl_on_two_empty_masters_yields_to_the_third() {
 }
 
 #[tokio::test]
+async fn admit_replaces_a_max_ttl_only_with_one_that_was_set() {
+    let fleet = Fleet::start(3);
+    deploy(&fleet).await;
+    let unset = crate::fixture::connect(fleet.urls()).await;
+    assert!(
+        unset
+            .admit_masters(&[])
+            .await
+            .unwrap_err()
+            .is_bad_configuration()
+    );
+    let set = connect_with(settings(fleet.urls(), NEXT).attempt_timeout(GENEROUS)).await;
+    set.admit_masters(&[0, 1, 2]).await.unwrap();
+    assert!(set.take_notices()[0].contains("from 1s to 1.5s"));
+    assert!(fleet.iter().all(|it| marker(it)[2..] == ["0", "1500"]));
+    drop(set.lock("a").wait(GENEROUS).acquire().await.unwrap());
+}
+
+#[tokio::test]
 async fn ttl_can_be_checked_before_the_maximum_is_recorded() {
     let (fleet, long) = (Fleet::start(1), ms(300_000));
     let builder = Redlock::builder().masters(fleet.urls());

@@ -122,7 +122,7 @@ fn a_repair_that_may_not_copy_periods_succeeds_and_vouches_for_none() {
 fn admit_keeps_a_maximum_ttl_and_warns_during_a_quarantine() {
     let fleet = Fleet::start(1);
     let (other, shell) = (
-        Shell::new(fleet.urls()),
+        Shell::new(fleet.urls()).with("MAX_TTL", ""),
         Shell::new(fleet.urls()).with("MAX_TTL", "10m"),
     );
     assert!(
@@ -143,6 +143,21 @@ fn admit_keeps_a_maximum_ttl_and_warns_during_a_quarantine() {
             .contains("second holder")
     );
     shell.run("run a -n -- true").expect(0);
+}
+
+#[test]
+fn admit_records_a_stated_maximum_ttl_with_a_warning() {
+    let (_fleet, shell) = used(3);
+    let said = shell.run("masters admit 1 --max-ttl 40s");
+    for text in ["master 1 has changed from 2s to 40s", "master 3 records"] {
+        assert!(said.expect(0).err.contains(text), "{said:?}");
+    }
+    // The default value can be stated too.
+    let new = shell.with("MAX_TTL", "60s");
+    let said = new.run("masters admit");
+    assert_eq!(said.expect(0).err.matches("s to 60s").count(), 3);
+    assert_eq!(new.token("a"), (2, false));
+    shell.run("run a -n -- true").expect(2);
 }
 
 #[test]
