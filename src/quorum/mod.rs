@@ -120,7 +120,7 @@ pub use self::{
 #[cfg(feature = "client")]
 pub(crate) use admission::{ErasureEvidence, GroupEvidence, Judgement, Process, TtlEvidence};
 #[cfg(feature = "client")]
-pub(crate) use fence::jump::{clock_floor, is_ahead_of_clock};
+pub(crate) use fence::jump::{clock_floor, has_clock_gone_back, is_ahead_of_clock};
 #[cfg(feature = "client")]
 pub(crate) use input::{bounded_name, bounded_set};
 #[cfg(feature = "client")]

@@ -5,11 +5,14 @@ use super::failovers::contended;
 use super::group::NODES;
 use super::history::History;
 use super::plan::{
-    Client, Data, FOREVER, Fault, Job::*, Kind::*, Millis, Plan, Procedure, Replicated, TTL,
+    Client, Data, FOREVER, Fault, Job::*, Kind::*, Millis, Plan, Procedure, Replicated, Step, TTL,
+    Threads, Trigger,
 };
 use super::regressions::{client, cut, passes, plan};
+use super::time::{now, sleep_until};
 use super::world;
 use crate::config::Topology;
+use crate::lock::Restarts;
 
 fn history(plan: &Plan) -> History {
     let report = world::run(plan, false);
@@ -152,4 +155,89 @@ fn a_move_to_a_copy_is_safe_only_with_the_documented_step() {
             assert!(history(&plan).holds.last().unwrap().from > at + TTL);
         }
     }
+}
+
+/// The name has no counter, so only the repair record shows how high its lost tokens were.
+#[test]
+fn tokens_stay_above_an_earlier_floor_and_are_flagged_until_the_clock_passes_it() {
+    let faults = vec![
+        Fault(Restart(0, Data::Kept), 500, 520),
+        Fault(Jump(0, -20_000), 5_000, 5_000),
+        Fault(Restart(0, Data::Kept), 5_010, 5_030),
+    ];
+    let plan = Plan {
+        masters: 1,
+        duration: 30_000,
+        ..plan(vec![client(Exclusive, 20, 2_000)], faults)
+    };
+    let mut tokens = Vec::new();
+    let report = world::run_beside(&plan, false, async |world| {
+        for at in [3_000, 9_000, 10_000, 26_000] {
+            sleep_until(at).await;
+            let redlock = world.visitor(&world.current_settings());
+            let is_repaired = redlock.repair_masters().await.is_ok();
+            let guard = redlock
+                .lock(at.to_string())
+                .fenced()
+                .acquire()
+                .await
+                .unwrap();
+            assert_eq!(guard.fence_may_repeat(), !is_repaired);
+            tokens.push((guard.fence(), guard.fence_may_repeat()));
+            guard.release().await.unwrap();
+        }
+    });
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    assert!(tokens.is_sorted(), "{tokens:?}");
+    assert!(
+        tokens.iter().map(|it| it.1).eq([false, true, true, false]),
+        "{tokens:?}"
+    );
+}
+
+#[test]
+fn a_strict_repair_waits_for_empty_masters_unless_they_fail() {
+    for (down, from) in [(0, 0), (1, 0), (2, 500), (3, 0)] {
+        let faults = (0..down).map(|master| Fault(Restart(master, Data::Kept), from, FOREVER));
+        let plan = Plan {
+            restarts: Restarts::Strict,
+            ..plan(vec![client(Fenced, 20, 500)], faults.collect())
+        };
+        let mut outcome = None;
+        let report = world::run_beside(&plan, false, async |world| {
+            let redlock = world.visitor(&world.current_settings());
+            outcome = Some((redlock.repair_masters().await.is_ok(), now() / TTL));
+        });
+        assert!(report.violations.is_empty(), "{:?}", report.violations);
+        assert_eq!(
+            outcome,
+            Some((down == 0, u64::from(down == 0))),
+            "{down} down"
+        );
+    }
+}
+
+/// Whoever releases first is paused at once, while the other waits for the lock.
+#[test]
+fn a_period_is_recorded_before_its_lock_is_released() {
+    let job = Client {
+        aligned: true,
+        ..client(Periodic, 200, 1_000)
+    };
+    let history = history(&Plan {
+        masters: 1,
+        period: 3_600_000,
+        duration: 4_000,
+        triggers: vec![Trigger {
+            step: Step::Delete,
+            client: None,
+            // A handshake tries a delete too.
+            from: 1_000,
+            skip: 0,
+            faults: vec![Fault(Pause(0, Threads::Application), 0, 1_000)],
+        }],
+        ..plan(vec![job; 2], Vec::new())
+    });
+    assert!(history.situations.contains_key("a fault at Delete"));
+    assert_eq!(history.runs.len(), 1);
 }

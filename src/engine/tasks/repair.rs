@@ -21,7 +21,7 @@ use super::admission::AdmissionDriver;
 use crate::answer::Answer;
 use crate::engine::shared::{Core, Membership, until};
 use crate::master::commands::parse;
-use crate::master::restart::repair::{REPAIR_KEY, Repaired};
+use crate::master::restart::repair::{REPAIR_KEY, Repaired, earlier_floor};
 use crate::master::{Fault, FaultKind, ask, swap, swapped};
 use crate::quorum::{CopyStage, Fence, Moment, RepairStep, RestartPolicy};
 use crate::sys::clock;
@@ -107,11 +107,7 @@ impl Repairs {
     }
 
     /// `None` if the master fails to answer, which must not be taken for a loss.
-    async fn read_repaired(
-        &self,
-        master: usize,
-        admission: &Arc<str>,
-    ) -> Option<[Option<Repaired>; 2]> {
+    async fn read_records(&self, master: usize) -> Option<Vec<Value>> {
         let reads = repair_reads(&self.engine.core, master);
         let records = self.engine.query_many(master, reads.into()).await.ok()?;
         let is_answer = |record: &Value| {
@@ -119,17 +115,12 @@ impl Repairs {
                 .err()
                 .is_none_or(|fault| fault.is_unsupported())
         };
-        records
-            .iter()
-            .all(is_answer)
-            .then(|| self.handle_records(master, admission, &records))
+        records.iter().all(is_answer).then_some(records)
     }
 
     pub(super) async fn is_repaired(&self, master: usize, admission: &Arc<str>) -> bool {
-        matches!(
-            self.read_repaired(master, admission).await,
-            Some([_, Some(_)])
-        )
+        let records = self.read_records(master).await;
+        records.is_some_and(|it| self.handle_records(master, admission, &it)[1].is_some())
     }
 
     /// Repairs masters in the background as their quarantines end. Never returns.
@@ -163,13 +154,12 @@ impl Repairs {
     /// Waits until no master is quarantined, repairs all of them, and gives each the highest counters.
     pub(crate) async fn repair_all(&self, accept_loss: bool) -> Vec<Answer> {
         let (engine, all) = (&self.engine, self.engine.core.all_masters());
-        let waits = |membership: &Membership| matches!(membership, Membership::Quarantined { .. });
         // A restart that has not broken the connection yet must not be reported as repaired.
         for master in all.iter() {
             self.admission.recheck_admission(master);
         }
         engine.settled(engine.core.settings.connect_timeout).await;
-        let done = || !engine.core.memberships().iter().any(waits);
+        let done = || !is_worth_waiting(&engine.core.memberships());
         engine.wait_until(Moment::MAX, done).await;
         let repair = async |master| {
             let periods = self.repair_periods(master).await;
@@ -277,7 +267,7 @@ impl Repairs {
         };
         let method = match (jump, accept_loss) {
             (jump, true) => Method::AcceptLoss(jump.and_then(Result::ok)),
-            (Some(jump), false) => Method::Jump(jump?),
+            (Some(jump), false) => Method::Jump(self.check_earlier_jumps(jump?, &sources)?),
             (None, false) => Method::Copy,
         };
         let result = transfer.run(self.widest_scope(), method).await;
@@ -325,11 +315,21 @@ impl Repairs {
 
     async fn source(&self, master: usize) -> Option<Source> {
         let id = self.source_id(master)?;
-        let repaired = match self.admission.readmission(master) {
-            Some(admission) => self.read_repaired(master, &admission).await?,
-            None => [Some(Repaired::default()); 2],
+        let (repaired, earlier_floor) = match self.admission.readmission(master) {
+            Some(admission) => {
+                let records = self.read_records(master).await?;
+                (
+                    self.handle_records(master, &admission, &records),
+                    earlier_floor(&records, &admission),
+                )
+            }
+            None => ([Some(Repaired::default()); 2], None),
         };
-        Some(Source { id, repaired })
+        Some(Source {
+            id,
+            repaired,
+            earlier_floor,
+        })
     }
 
     /// Identifies a voting master's data. An unwatched master is assumed never to lose any.
@@ -344,6 +344,19 @@ struct Source {
     id: Arc<str>,
     /// Set for each [`Scope`] in which it has all counters.
     repaired: [Option<Repaired>; 2],
+    /// A clock floor that it has kept from before its latest loss.
+    earlier_floor: Option<Fence>,
+}
+
+/// Whether time alone will let another master vote. An undecided one may depend on a master that
+/// is down, without which the repair fails anyway.
+fn is_worth_waiting(masters: &[Membership]) -> bool {
+    let has_failed = |it: &Membership| matches!(it, Membership::Unknown | Membership::BadMarker);
+    masters.iter().any(|it| match it {
+        Membership::Quarantined { .. } => true,
+        Membership::Undecided { .. } => !masters.iter().any(has_failed),
+        _ => false,
+    })
 }
 
 fn changed() -> Fault {

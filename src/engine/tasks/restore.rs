@@ -19,6 +19,7 @@ use super::repair::{Repairs, repair_reads};
 use crate::engine::client::{Command, Counters, Replay};
 use crate::master::commands::counters::storage_of;
 use crate::master::commands::parse;
+use crate::master::restart::repair::earlier_floor;
 use crate::master::{Key, Keys, ask, note_of, server_time};
 use crate::quorum::{Members, Moment};
 use crate::sys::clock;
@@ -205,6 +206,7 @@ impl Run<'_> {
                     .max(time.and_then(|time| restorer.repairs.floor_at(time)));
                 let records = values.split_off(values.len().saturating_sub(2));
                 let notes = values.split_off(values.len().saturating_sub(self.keys.len()));
+                readings.earlier = readings.earlier.max(earlier_floor(&records, admission));
                 let scopes = restorer.repairs.handle_records(master, admission, &records);
                 intact = readings.record_notes(master, &notes, admission, scopes[1].is_some());
             }

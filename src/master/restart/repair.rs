@@ -7,7 +7,9 @@
 //! An *admission* is the `run_id` and timestamp of a master's restart marker. It changes whenever
 //! the master may have lost data. A source is another master whose counters are copied.
 
+use crate::master::commands::parse;
 use crate::quorum::{CopyStage, Fence, Marker};
+use redis::Value;
 use std::sync::Arc;
 
 pub(crate) const REPAIR_KEY: &str = "quorumlock:repair";
@@ -42,6 +44,13 @@ impl Repaired {
 pub(crate) fn recorded_floor(record: &[u8]) -> Option<Fence> {
     let (_, floor) = str::from_utf8(record).ok()?.split_once(";floor ")?;
     Fence::new(floor.parse().ok()?)
+}
+
+/// The highest clock floor in those `records` that are left from before `admission`.
+pub(crate) fn earlier_floor(records: &[Value], admission: &str) -> Option<Fence> {
+    let records = records.iter().filter_map(parse::bytes);
+    let earlier = records.filter(|record| Repaired::parse(record, admission).is_none());
+    earlier.filter_map(recorded_floor).max()
 }
 
 /// The record of a repair in progress. `sources` has the ID of each master that may be copied from.

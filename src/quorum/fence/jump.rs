@@ -20,6 +20,12 @@ pub(crate) fn is_ahead_of_clock(counter: u64, floor: Fence, lead: Duration) -> b
     Duration::from_micros(counter.saturating_sub(floor.number())) > lead
 }
 
+/// Whether the clock that gives `floor` is behind one that was recorded before the latest loss.
+/// Tokens above that `earlier` floor may have been lost, so no lead is allowed.
+pub(crate) fn has_clock_gone_back(earlier: Option<Fence>, floor: Fence) -> bool {
+    earlier > Some(floor)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

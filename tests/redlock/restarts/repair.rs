@@ -1,6 +1,6 @@
 //! A restarted master gets all its fencing counters back, and is then as good as any other.
 
-use super::{client, command, next_token, populate, settings};
+use super::{SHORT_MAX_TTL, client, command, next_token, populate, settings};
 use crate::fixture::{GENEROUS, connect_with};
 use crate::support::{calls, eventually};
 use quorumlock_masters::{Fleet, Server};
@@ -65,7 +65,7 @@ async fn rolling_restart(bounded: bool) {
         network.heal();
         down.iter()
             .for_each(|master| network.relays[*master].refuse(true));
-        let redlock = connect_with(settings(network.relay_urls(), super::SHORT_MAX_TTL)).await;
+        let redlock = connect_with(settings(network.relay_urls(), SHORT_MAX_TTL)).await;
         assert!(next_token(&redlock, &idle.to_string()).await.number() > idle);
         let token = next_token(&redlock, "busy").await;
         assert!(token > std::mem::replace(&mut busy, token));
@@ -119,7 +119,7 @@ async fn without_the_jump_a_lost_majority_is_repaired_only_if_the_loss_is_accept
     fleet.iter().take(2).for_each(Server::restart);
     let builder = quorumlock::Redlock::builder()
         .masters(fleet.urls())
-        .max_ttl(super::SHORT_MAX_TTL);
+        .max_ttl(SHORT_MAX_TTL);
     let redlock = builder
         .attempt_timeout(GENEROUS)
         .fence_jump(false)
@@ -140,4 +140,40 @@ async fn without_the_jump_a_lost_majority_is_repaired_only_if_the_loss_is_accept
     fleet[2].kill();
     assert!(next_token(&redlock, "8").await.number() > 9);
     assert!(next_token(&redlock, "9").await.number() > 9);
+}
+
+/// Only the second master records the floor, and it is gone when the name is next locked.
+#[tokio::test]
+async fn a_counter_that_is_restored_by_name_keeps_the_clock_floor() {
+    let fleet = Fleet::start(3);
+    let redlock = client(&fleet).await;
+    fleet[..2].iter().for_each(|server| server.restart());
+    next_token(&redlock, "other").await;
+    let has_floor = || {
+        command(&fleet[1], "GET quorumlock:repair")
+            .text()
+            .contains(";floor ")
+    };
+    assert!(eventually(GENEROUS, has_floor).await);
+
+    command(&fleet[2], "ACL SETUSER default -scan");
+    fleet[0].restart();
+    // A refused attempt restores the counter, and stores no token.
+    super::hold(&fleet, &[0, 1, 2], "holder", GENEROUS * 6);
+    crate::support::completes(async {
+        while !fleet[0].exists("quorumlock:fence:quorumlock:a") {
+            redlock
+                .lock("a")
+                .fenced()
+                .wait(SHORT_MAX_TTL / 4)
+                .acquire()
+                .await
+                .unwrap_err();
+        }
+    })
+    .await;
+    drop(redlock);
+    super::hold(&fleet, &[], "", GENEROUS);
+    fleet[1].kill();
+    assert!(next_token(&client(&fleet).await, "a").await.number() > u32::MAX.into());
 }

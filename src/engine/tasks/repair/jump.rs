@@ -5,13 +5,15 @@
 //! So one that has never lost data costs no such read, and an earlier release flags its tokens
 //! instead of going below the floor.
 
-use super::{Repairs, Scope, changed, repair_reads};
+use super::{Repairs, Scope, Source, changed, repair_reads};
 use crate::answer::Answer;
 use crate::master::commands::parse;
 use crate::master::restart::repair::{Repaired, admission_of, recorded_floor};
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, QuarantineCause, ask, server_time};
-use crate::quorum::{Fence, Marker, Moment, ServerTime, clock_floor, is_ahead_of_clock};
+use crate::quorum::{
+    Fence, Marker, Moment, ServerTime, clock_floor, has_clock_gone_back, is_ahead_of_clock,
+};
 use crate::sys::clock;
 use futures_util::future::{join_all, try_join_all};
 use std::time::UNIX_EPOCH;
@@ -54,6 +56,21 @@ impl Repairs {
                 false => "that is switched off",
             })
         }))
+    }
+
+    /// Fails if a recorded floor shows that the clocks have gone back.
+    pub(super) fn check_earlier_jumps(
+        &self,
+        jump: Jump,
+        sources: &[Option<Source>],
+    ) -> Result<Jump, Fault> {
+        let mut sources = sources.iter().flatten();
+        if sources.any(|it| has_clock_gone_back(it.earlier_floor, jump.floor)) {
+            return Err(cannot_jump("an earlier jump is ahead of the clock"));
+        }
+        let recorded = self.floor.get().map_or(0, Fence::number);
+        self.check_jump(Some(jump), b"an earlier jump", recorded)?;
+        Ok(jump)
     }
 
     /// Fails if the `value` of `key` shows that tokens are not bounded by the clock.

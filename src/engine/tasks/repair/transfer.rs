@@ -47,6 +47,13 @@ impl Transfer<'_> {
             .iter()
             .flatten()
             .filter_map(|source| source.repaired[scope as usize]?.floor);
+        // Intact masters cover a floor from before the loss, and a jump exceeds it.
+        let earlier = self
+            .sources
+            .iter()
+            .flatten()
+            .filter_map(|it| it.earlier_floor);
+        let floors = floors.chain(earlier.filter(|_| matches!(method, Method::AcceptLoss(_))));
         let floor = floors.chain(jump.map(|jump| jump.floor)).max();
 
         let (_, mut record) = repairs.swap_record(target, scope, &[]).await?;

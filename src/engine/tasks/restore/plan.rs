@@ -6,7 +6,10 @@
 use crate::master::commands::counters::{floor_of, parse_counter, raise_keys};
 use crate::master::commands::parse;
 use crate::master::{Keys, restore, spread};
-use crate::quorum::{CounterReading, Fence, Members, Restoration, RestoreStep, is_ahead_of_clock};
+use crate::quorum::{
+    CounterReading, Fence, Members, Restoration, RestoreStep, has_clock_gone_back,
+    is_ahead_of_clock,
+};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
@@ -21,6 +24,8 @@ pub(super) struct Readings {
     pub(super) may_note: Members,
     /// The highest clock floor in a repair record. Every counter counts as at least that.
     pub(super) recorded: Option<Fence>,
+    /// The highest one that a master has kept from before its latest loss.
+    pub(super) earlier: Option<Fence>,
     /// The floor that the clocks give now, unless tokens may not jump.
     pub(super) clock: Option<Fence>,
     pub(super) max_ttl: Duration,
@@ -47,6 +52,7 @@ impl Readings {
             noted: Members::NONE,
             may_note: Members::NONE,
             recorded: None,
+            earlier: None,
             clock: None,
             max_ttl: Duration::ZERO,
             restorations: vec![Restoration::new(masters); keys],
@@ -109,10 +115,11 @@ impl Readings {
                     let highest = number.max(self.recorded).map_or(0, Fence::number);
                     let floor = self
                         .clock
+                        .filter(|floor| !has_clock_gone_back(self.earlier, *floor))
                         .filter(|floor| !is_ahead_of_clock(highest, *floor, self.max_ttl));
                     plan.may_repeat |= floor.is_none();
                     plan.jumps |= floor.is_some();
-                    number.max(floor)
+                    number.max(floor).max(self.earlier)
                 }
             };
             plan.numbers.push(number.max(self.recorded));
@@ -148,6 +155,27 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The clock is at 1,000, and a counter may lead it by 100.
+    #[test]
+    fn no_counter_is_restored_below_a_floor() {
+        for (recorded, earlier, number, may_repeat) in [
+            (900, 900, 1_000, false),
+            (1_050, 0, 1_050, false),
+            (2_000, 0, 2_000, true),
+            (0, 1_050, 1_050, true),
+        ] {
+            let mut readings = Readings::new(1, 1);
+            (readings.clock, readings.max_ttl) = (Fence::new(1_000), Duration::from_micros(100));
+            (readings.recorded, readings.earlier) = (Fence::new(recorded), Fence::new(earlier));
+            readings.record(0, &[Value::Nil], &[false]);
+            let plan = readings.plan().unwrap();
+            assert_eq!(
+                (plan.numbers[0], plan.may_repeat),
+                (Fence::new(number), may_repeat)
+            );
+        }
+    }
 
     /// Two of three masters may have lost data; only a note for the current admission clears one.
     #[test]
