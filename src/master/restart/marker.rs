@@ -233,3 +233,23 @@ pub(crate) fn swapped(reply: &Value) -> Result<(bool, [Vec<u8>; 4]), Fault> {
         _ => Err(parse::unexpected("a compare-and-set", reply)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A server that starts at 99.999 s reports an uptime of 1 s a millisecond later.
+    #[test]
+    fn the_uptime_never_exceeds_the_age_of_the_process() {
+        let text = |text: &str| Value::BulkString(text.into());
+        for (reported, certain) in [(0, 0), (1, 0), (61, 60)] {
+            let replies = [
+                text(&format!("run_id:a\r\nuptime_in_seconds:{reported}\r\n")),
+                text("second_repl_offset:-1\r\n"),
+                Value::Array(vec![text("100"), text("0")]),
+            ];
+            let uptime = ServerReport::parse(&replies).unwrap().facts.uptime;
+            assert_eq!(uptime, Duration::from_secs(certain));
+        }
+    }
+}

@@ -4,9 +4,16 @@
 //! Admission decides, with one exception: like redis-py's lock, such a lock does not wait after a
 //! flush or an eviction, both called *erasures* here.
 //!
+//! Suppose that the quarantine lasts 60 s, and a server starts at 0 s and is flushed at 20 s.
+//! Admission makes it wait until 80 s. External locks wait until 60 s, as they would without the
+//! flush, and not at all if a client had cleared that process before. The tests list the cases.
+//!
 //! Invariants:
 //! 1. A judgement is about one process, and is never later than admission's.
 //! 2. An erasure neither shortens nor lengthens a known restart's quarantine.
+
+#[cfg(test)]
+mod tests;
 
 use super::{Marker, RunId, ServerTime};
 use crate::quorum::Moment;

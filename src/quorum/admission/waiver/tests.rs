@@ -1,0 +1,94 @@
+//! The cases of [`Judgement::waive`]. The time is 20 s, and admission's quarantine ends at 80 s.
+
+use super::*;
+
+fn at(seconds: u64) -> Moment {
+    Moment::ZERO.plus(Duration::from_secs(seconds))
+}
+
+fn judgement(run_id: &str, since: u64, from: u64, is_restart: bool) -> Judgement {
+    Judgement {
+        process: Process::new(run_id.parse().unwrap(), None),
+        from: at(from),
+        is_restart,
+        marker: Marker::parse(format!("member {run_id} {since} 60000").as_bytes()).ok(),
+        erasures: 0,
+    }
+}
+
+/// The process started at 0 s.
+fn evidence(marker_was_lost: bool, had_predecessor: bool) -> ErasureEvidence {
+    ErasureEvidence {
+        marker_was_lost,
+        had_predecessor,
+        after_start: Some(at(60)),
+        recorded: None,
+    }
+}
+
+#[test]
+fn only_the_part_of_a_quarantine_that_an_erasure_caused_is_waived() {
+    let current = judgement("b", 20, 80, true);
+    let erased = Judgement {
+        erasures: 1,
+        ..current
+    };
+    let promoted = Judgement {
+        process: Process::new(current.process.run_id, Some("id")),
+        ..erased
+    };
+
+    // This client's earlier judgement.
+    let cleared = Some(judgement("b", 0, 5, false));
+    let waiting = Some(judgement("b", 1, 65, true));
+    let waived = Some(judgement("b", 20, 5, false));
+    let predecessor = Some(judgement("a", 0, 5, false));
+    let counted = cleared.map(|it| Judgement { erasures: 1, ..it });
+
+    let (nothing, flush, restart) = (
+        evidence(false, false),
+        evidence(true, false),
+        evidence(false, true),
+    );
+    let no_uptime = ErasureEvidence {
+        after_start: None,
+        ..flush
+    };
+    let record = |end| ErasureEvidence {
+        recorded: Some(at(end)),
+        ..flush
+    };
+
+    // The result is the end of the wait, whether that is a restart's, and whether to record it.
+    #[rustfmt::skip]
+    let cases = [
+        ("a restart",                         current,  None,          nothing,    (80, true, false)),
+        ("a flush leaves the start's wait",   current,  None,          flush,      (60, false, false)),
+        ("so does one that is only counted",  erased,   None,          nothing,    (60, false, false)),
+        ("unless a restart was seen",         erased,   None,          restart,    (80, true, false)),
+        ("or the uptime proves nothing",      erased,   None,          no_uptime,  (80, false, false)),
+        ("a flush of a cleared process",      erased,   cleared,       flush,      (5, false, true)),
+        ("the same marker again",             erased,   waived,        restart,    (5, true, true)),
+        ("a new marker without an erasure",   current,  cleared,       nothing,    (80, true, false)),
+        ("or after an old one",               erased,   counted,       nothing,    (60, false, false)),
+        ("a flush during a restart's wait",   erased,   waiting,       record(20), (65, true, true)),
+        ("that wait without a flush",         current,  Some(current), nothing,    (80, true, false)),
+        ("a restart, then a flush",           erased,   predecessor,   flush,      (80, true, false)),
+        ("whatever another client recorded",  erased,   predecessor,   record(20), (80, true, false)),
+        ("a failover and back, then a flush", promoted, cleared,       no_uptime,  (80, true, false)),
+        ("another client's record",           erased,   None,          record(30), (30, false, false)),
+        ("never later than admission",        erased,   None,          record(90), (80, false, false)),
+    ];
+    for (case, judgement, earlier, evidence, (from, is_restart, is_news)) in cases {
+        let expected = Judgement {
+            from: at(from),
+            is_restart,
+            ..judgement
+        };
+        assert_eq!(
+            judgement.waive(earlier, evidence, at(20)),
+            (expected, is_news),
+            "{case}"
+        );
+    }
+}
