@@ -9,14 +9,14 @@ use quorumlock_masters::{Group, Server};
 use std::time::Duration;
 
 /// Whether an at-most-once job is due. Its period began in 1971, and ends long after any test.
-async fn is_due(redlock: &Redlock) -> Result<bool, Error> {
+pub(super) async fn is_due(redlock: &Redlock) -> Result<bool, Error> {
     let period = Period::current(secs(36_500 * 86_400), secs(365 * 86_400))?;
     let lock = redlock.lock("job").wait(GROUP_LIMIT);
     let job = lock.acquire_if_due(period.at_most_once()).await?;
     Ok(matches!(job, Job::Due { .. }))
 }
 
-async fn has_jumped(redlock: &Redlock, wait: Duration) -> bool {
+pub(super) async fn has_jumped(redlock: &Redlock, wait: Duration) -> bool {
     let lock = redlock.lock("b").fenced().wait(wait);
     let guard = lock.acquire().await.unwrap();
     guard.release().await.unwrap();

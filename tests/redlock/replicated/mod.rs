@@ -11,6 +11,7 @@ mod discovery;
 mod failover;
 mod first_use;
 mod maintenance;
+mod old_links;
 mod other_cluster;
 mod replication;
 mod returning;
