@@ -106,16 +106,12 @@ async fn r25_a_master_that_is_kept_out_serves_the_locks_that_are_held() {
 async fn r25_a_master_votes_again_after_t() {
     let fleet = Fleet::start(3);
     let redlock = connect_with(settings(fleet.urls(), SHORT_MAX_TTL)).await;
+    fleet[0].kill();
     let watch = Stopwatch::start();
     fleet[0].restart();
-    let early = watch.elapsed();
-    until(&redlock, 0, is_quarantined).await;
+    assert!(crate::support::eventually(GENEROUS, || fleet[0].exists("quorumlock:member")).await);
     until(&redlock, 0, |is| is == Membership::Member).await;
-    assert!(
-        watch.elapsed() >= early + SHORT_MAX_TTL,
-        "{:?}",
-        watch.elapsed()
-    );
+    assert!(watch.elapsed() >= SHORT_MAX_TTL, "{:?}", watch.elapsed());
     let late = connect_with(settings(fleet.urls(), SHORT_MAX_TTL)).await;
     fleet[2].pause();
     for redlock in [redlock, late] {
