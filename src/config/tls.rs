@@ -109,17 +109,17 @@ pub(crate) fn explain_tls_error(error: &str) -> Option<&'static str> {
          subjectAltName, which makes it version 3"
     } else if has(&["UnknownIssuer", "certificate: BadSignature"]) {
         "the server's certificate was issued by an unknown authority; trust that authority's \
-         certificate, as with --tls-ca, or pin the server's in the URL"
+         certificate, as with `Tls::authorities`, or pin the server's in the URL"
     } else if has(&["not valid for any names"]) {
         "the server's certificate has no subjectAltName, and its common name does not count; issue \
          it again with subjectAltName=DNS:HOST or IP:ADDRESS"
     } else if has(&["KeyMismatch"]) {
         "the private key belongs to another certificate"
     } else if has(&["alert: CertificateRequired"]) {
-        "the server requires a client certificate; give one, as with --tls-cert and --tls-key"
+        "the server requires a client certificate; give one, as with `Tls::identity`"
     } else if has(&["alert: HandshakeFailure"]) {
         "the server refused the TLS handshake; under TLS 1.2 that usually means that it requires a \
-         client certificate, as with --tls-cert and --tls-key"
+         client certificate, as with `Tls::identity`"
     } else if has(&[
         "alert: UnknownCA",
         "alert: BadCertificate",

@@ -5,6 +5,11 @@ use super::{Blocker, Cause, Error, ErrorKind};
 use crate::answer::{Answer, MasterAnswer};
 use crate::master::FaultKind;
 use std::fmt;
+use std::net::IpAddr;
+
+/// The command and Python replace a setting's Rust name with their own.
+const DEVELOPMENT_HINT: &str = "for development only, `Restarts::Off` skips the quarantine; locks and \
+                                fencing tokens can then repeat";
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -119,9 +124,21 @@ impl Error {
                 hints.push(hint);
             }
         }
+        hints.extend(self.is_local_quarantine().then_some(DEVELOPMENT_HINT));
         hints
             .iter()
             .try_for_each(|hint| write!(f, "\n  hint: {hint}"))
+    }
+
+    /// Whether all masters are on this host, and too many are quarantined for a quorum. PostgreSQL's
+    /// quarantine has no cause, and another setting.
+    fn is_local_quarantine(&self) -> bool {
+        let masters = self.masters();
+        let quarantined = masters.iter().filter(|master| {
+            matches!(master.answer(), Answer::Failed(fault) if fault.quarantine_cause().is_some())
+        });
+        quarantined.count() > masters.len().saturating_sub(self.quorum())
+            && masters.iter().all(|master| is_local(master.address()))
     }
 
     /// Names the resource; for a set, the conflicting member if a master reported one.
@@ -191,6 +208,17 @@ impl Error {
     }
 }
 
+/// Whether a master's displayed address is a Unix socket, or on the loopback interface. That of
+/// a Sentinel group ends in its name, and is neither: it says nothing about the primary.
+fn is_local(address: &str) -> bool {
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    let numeric = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    match port.parse::<u16>() {
+        Ok(_) => host == "localhost" || numeric.is_ok_and(|it| it.is_loopback()),
+        Err(_) => host == "unix",
+    }
+}
+
 /// The remedy for a common fault. `docs/errors.md` covers every kind.
 fn hint(kind: FaultKind) -> Option<&'static str> {
     Some(match kind {
@@ -209,4 +237,40 @@ fn hint(kind: FaultKind) -> Option<&'static str> {
         FaultKind::BadMarker => "all clients must use the same maximum TTL",
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::master::{Fault, Keys, MasterAddress, QuarantineCause};
+
+    #[test]
+    fn only_local_masters_get_the_hint_for_development() {
+        for (urls, expected) in [
+            (
+                "redis://localhost redis://[::1]:1 unix:///run/redis.sock",
+                true,
+            ),
+            ("redis://127.0.0.1/2?replicas=2", true),
+            ("redis://localhost redis://localhost.example", false),
+            ("redis://192.0.2.1", false),
+            ("redis+sentinel://localhost:26379/name?replicas=2", false),
+        ] {
+            let answers = urls.split(' ').enumerate().map(|(index, url)| {
+                let (_, shown) = MasterAddress::from(url).resolve().unwrap();
+                let fault = Fault::quarantined(QuarantineCause::Restart, "");
+                MasterAnswer::new(index, &shown.into(), Answer::Failed(fault))
+            });
+            let error = Error::of_masters(
+                ErrorKind::Unreachable,
+                &Keys::of(Vec::new()),
+                answers.collect(),
+            );
+            assert_eq!(
+                error.to_string().contains("Restarts::Off"),
+                expected,
+                "{error}"
+            );
+        }
+    }
 }

@@ -30,7 +30,7 @@ pub enum Restarts {
     ///
     /// Masters vote once their uptime exceeds the maximum TTL, or after
     /// [`admit_masters`](Redlock::admit_masters). Use it if all masters can lose their data
-    /// together.
+    /// together. Every client needs it, also one that only reads.
     Strict,
     /// As `Guarded`, and also checks the master's restart marker and replication ID after each grant.
     ///
@@ -208,7 +208,7 @@ impl Redlock {
         let (settings, ttl) = (&self.core().settings, stored_max_ttl(ttl));
         if !settings.markers.accepts(ttl) {
             return Err(Error::configuration(format!(
-                "clients with these settings would refuse a maximum TTL of {ttl:?}; first give it to all of them, and to this one, as the next maximum TTL (--next-max-ttl)"
+                "clients with these settings would refuse a maximum TTL of {ttl:?}; first give it to all of them, and to this one, as the next maximum TTL (`Builder::next_max_ttl`)"
             )));
         }
         self.maintain(settings.quorum_config.masters, self.core().set_max_ttl(ttl))

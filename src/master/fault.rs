@@ -57,7 +57,8 @@ pub enum FaultKind {
     /// The server may have lost locks, and cannot vote until they have expired; see
     /// [`Fault::quarantine_cause`].
     Quarantined,
-    /// The server may have lost locks, and has not been admitted to vote yet.
+    /// The server may have lost locks, and has not been admitted to vote yet. Every server is in this
+    /// state just after a connect, until it has been checked for a restart.
     NotAdmitted,
     /// The restart marker is malformed or records a different maximum TTL.
     BadMarker,
@@ -184,6 +185,8 @@ impl FaultKind {
 pub struct Fault {
     kind: FaultKind,
     cause: Option<QuarantineCause>,
+    /// It is not admitted only because the client is still reading the markers.
+    is_pending: bool,
     detail: Option<Arc<str>>,
     source: Option<Arc<redis::RedisError>>,
 }
@@ -193,6 +196,7 @@ impl Fault {
         Self {
             kind,
             cause: None,
+            is_pending: false,
             detail: None,
             source: None,
         }
@@ -209,6 +213,13 @@ impl Fault {
         Self {
             cause: Some(cause),
             ..Self::with_detail(FaultKind::Quarantined, detail)
+        }
+    }
+
+    pub(crate) fn pending_admission() -> Self {
+        Self {
+            is_pending: true,
+            ..Self::new(FaultKind::NotAdmitted)
         }
     }
 
@@ -235,6 +246,7 @@ impl Fault {
         Self {
             kind,
             cause: None,
+            is_pending: false,
             detail: Some(Arc::from(detail)),
             source: Some(Arc::new(error)),
         }
@@ -404,7 +416,10 @@ impl From<redis::RedisError> for Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.kind.description())?;
+        f.write_str(match self.is_pending {
+            true => "connected, but the check for a restart is still running",
+            false => self.kind.description(),
+        })?;
         if let Some(cause) = self.cause {
             write!(f, " {cause}")?;
         }

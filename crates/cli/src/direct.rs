@@ -349,7 +349,7 @@ fn command(args: &[&[u8]]) -> Cmd {
 }
 
 fn query_error(fault: &Fault, secret: &str) -> QueryError {
-    let mut text = fault.to_string();
+    let mut text = crate::hints::with_flags(&fault.to_string());
     // An "unknown command" error may echo the arguments.
     if !secret.is_empty() {
         text = text.replace(secret, "***");

@@ -17,6 +17,7 @@ mod enclosing;
 mod exit;
 mod failure;
 mod help;
+mod hints;
 mod holder;
 mod layout;
 mod locks;
@@ -31,6 +32,7 @@ mod session;
 mod settings;
 mod signals;
 mod study;
+mod unmarked;
 mod usage;
 mod waiting;
 mod warden;
@@ -103,9 +105,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
         }
         Action::Forget(args) => {
             let waiting = Waiting::begin(args.wait).for_lock(&settings, &args.resource, None);
-            runtime.block_on(session::run(&settings, Some(&waiting), async |redlock| {
-                commands::forget::forget(redlock, &args, &waiting).await
-            }))
+            runtime.block_on(commands::forget::forget(&settings, &args, &waiting))
         }
         // These acquire nothing, so they admit no master and need not know the maximum TTL.
         Action::Extend(args) => runtime

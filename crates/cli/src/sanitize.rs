@@ -120,6 +120,8 @@ fn mask_credentials(text: &str) -> String {
 }
 
 /// Masks URLs in a finished message. This is a safety net: values are masked whole before they are quoted.
+///
+/// Every message of the library passes through here, so this also gives its hints the names of flags.
 pub(crate) fn redact(text: &str) -> String {
     const OUR_HINTS: [&str; 3] = ["://[USER:PASSWORD@]", "://USER:PASSWORD@", "://:PASSWORD@"];
     let word = |word: &str| {
@@ -130,7 +132,8 @@ pub(crate) fn redact(text: &str) -> String {
             mask_url(word) + space
         }
     };
-    text.split_inclusive(char::is_whitespace)
+    crate::hints::with_flags(text)
+        .split_inclusive(char::is_whitespace)
         .map(word)
         .collect()
 }

@@ -78,11 +78,22 @@ async fn run_on(
     work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
     let builder = builder.masters(settings.addresses()?);
+    let connecting = connect_to(builder, settings, restarts, waiting);
+    run_after(connecting, settings, waiting, work).await
+}
+
+/// Like [`run`], with the handle that `connecting` returns.
+pub(crate) async fn run_after(
+    connecting: impl Future<Output = Result<Redlock, Failure>>,
+    settings: &Settings,
+    waiting: Option<&Waiting>,
+    work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
+) -> Result<Exit, Failure> {
     let signals = Signals::ending();
     let mut signals =
         signals.map_err(|error| Failure::system("cannot install signal handlers", &error))?;
     let redlock = tokio::select! {
-        connected = connect_to(builder, settings, restarts, waiting) => connected?,
+        connected = connecting => connected?,
         number = signals.next_ending() => return Err(interrupted(number, waiting)),
     };
     let result = tokio::select! {

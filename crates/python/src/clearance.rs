@@ -1,5 +1,6 @@
 //! The library's judgement of the server of a redis-py client.
 
+use crate::hints::with_arguments;
 use pyo3::prelude::*;
 
 /// `quorumlock::Clearance` documents the methods.
@@ -17,7 +18,7 @@ impl Clearance {
     }
 
     fn fault(&self) -> Option<String> {
-        Some(self.0.fault()?.to_string())
+        self.0.fault().map(with_arguments)
     }
 
     fn other_max_ttl(&self) -> Option<f64> {

@@ -4,6 +4,7 @@ use crate::acquisition::Acquisition;
 use crate::clearance::Clearance;
 use crate::error::Failure;
 use crate::guard::Guard;
+use crate::hints::with_arguments;
 use crate::holder::{Holder, Observer};
 use crate::operation::Operation;
 use crate::process::{ProcessLocal, locked};
@@ -116,7 +117,7 @@ impl Client {
         let fault = |master: &MasterStatus| match master.state() {
             // Reading may be forbidden where locking is not.
             KeyState::Failed(fault) if fault.kind() != FaultKind::NoPermission => {
-                (master.address().to_owned(), Some(fault.to_string()))
+                (master.address().to_owned(), Some(with_arguments(&fault)))
             }
             _ => (master.address().to_owned(), None),
         };

@@ -1,5 +1,6 @@
 //! Describes the library's errors for `quorumlock._errors`, which creates the exceptions.
 
+use crate::hints::with_arguments;
 use crate::holder::Holder;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -38,7 +39,7 @@ impl Failure {
         for master in status.masters() {
             let mut answer = Answer::Granted;
             if let Some(fault) = master.doubt() {
-                failure.message += &format!("\n  {}: {fault}", master.address());
+                failure.message += &format!("\n  {}: {}", master.address(), with_arguments(fault));
                 answer = Answer::Failed(fault.clone());
             }
             failure.masters.push(fields(master.address(), &answer));
@@ -105,7 +106,7 @@ fn message(error: &Error) -> String {
                  --next-max-ttl {new}s`)"
             )
         }
-        _ => error.to_string(),
+        _ => with_arguments(error),
     }
 }
 
@@ -113,7 +114,7 @@ fn fields(address: &str, answer: &Answer) -> Fields {
     let (answer, detail) = match answer {
         Answer::Granted => ("granted", None),
         Answer::Denied => ("denied", None),
-        Answer::Failed(fault) => ("failed", Some(fault.to_string())),
+        Answer::Failed(fault) => ("failed", Some(with_arguments(fault))),
         _ => ("unanswered", None),
     };
     (address.to_owned(), answer, detail)

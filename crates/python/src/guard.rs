@@ -1,6 +1,7 @@
 //! A held lock of either backend.
 
 use crate::error::Failure;
+use crate::hints::with_arguments;
 use crate::operation::Operation;
 use crate::process::{ProcessLocal, is_exiting, runtime};
 use pyo3::prelude::*;
@@ -90,7 +91,7 @@ impl Guard {
 
     fn take_notices(&self) -> Vec<String> {
         match &*self.inner {
-            any::Guard::Redlock(guard) => guard.take_notices(),
+            any::Guard::Redlock(guard) => guard.take_notices().iter().map(with_arguments).collect(),
             _ => Vec::new(),
         }
     }
@@ -139,7 +140,7 @@ impl Guard {
                     let recorded = guard.complete_period(job.period).await;
                     match (release(&guard).await, recorded) {
                         (Err(failure), _) if failure.is_loss() => Err(failure),
-                        (_, Err(unrecorded)) => Ok(Some(unrecorded.to_string())),
+                        (_, Err(unrecorded)) => Ok(Some(with_arguments(&unrecorded))),
                         (released, Ok(())) => released.map(|()| None),
                     }
                 });

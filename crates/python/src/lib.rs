@@ -15,6 +15,7 @@ mod clearance;
 mod client;
 mod error;
 mod guard;
+mod hints;
 mod holder;
 mod notifier;
 mod operation;

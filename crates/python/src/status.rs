@@ -1,5 +1,6 @@
 //! What the masters store under a name, as the fields of `quorumlock.Status`.
 
+use crate::hints::with_arguments;
 use crate::holder::Holder;
 use pyo3::prelude::*;
 use quorumlock::{Fault, Fence, KeyState, Verdict};
@@ -75,7 +76,7 @@ pub(crate) fn token_on_quorum(status: &quorumlock::Status) -> Option<&[u8]> {
 }
 
 fn read<T>(unread: &mut Unread, field: &'static str, part: Result<T, &Fault>) -> Option<T> {
-    part.map_err(|fault| unread.insert(field, fault.to_string()))
+    part.map_err(|fault| unread.insert(field, with_arguments(&fault)))
         .ok()
 }
 

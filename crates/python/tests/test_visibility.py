@@ -9,6 +9,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import redis
 
 import quorumlock
 import servers
@@ -117,3 +118,14 @@ def test_statistics_count_losses(memory):
         memory.steal("k")
         servers.wait_until(lambda: not held.is_held)
     assert memory.stats().lost == 1
+
+
+def test_hints_name_settings_as_arguments(key, logged):
+    with servers.masters(1) as (master,):
+        with Redlock(master.url) as first, first.lock(key):
+            logged("for new", 'restarts="strict"')
+        with redis.Redis.from_url(master.url) as client:
+            client.set("quorumlock:member", "member an-earlier-process 0 60000")
+        with Redlock(master.url) as later, pytest.raises(quorumlock.NoQuorum) as raised:
+            later.lock(key, wait=0).acquire()
+        assert 'development only, restarts="off"' in str(raised.value)

@@ -95,22 +95,30 @@ impl Links {
             FaultKind::Redirected => fault,
             _ => self[master].unconfirmed.clone().unwrap_or(fault),
         };
+        if self.is_being_admitted(master) {
+            return Err(cause(Fault::pending_admission()));
+        }
         self.voters[master].check(now).map_err(cause)
+    }
+
+    /// Whether admission is still at work, and has found nothing against `master` so far.
+    fn is_being_admitted(&self, master: usize) -> bool {
+        let voter = &self.voters[master];
+        !self.admission_idle
+            && voter.fault.is_none()
+            && matches!(
+                voter.verdict,
+                Verdict::Away | Verdict::Undecided { until: None }
+            )
     }
 
     /// What is known of a master that has not answered a request: that it cannot vote, that it has
     /// been silent for `timeout`, or nothing. A first connection gets as much time as a request.
     pub(super) fn state(&self, master: usize, timeout: Duration, now: Moment) -> Answer {
-        let (link, voter) = (&self[master], &self.voters[master]);
+        let link = &self[master];
         let is_silent = !link.is_responsive() || link.is_silent_for(timeout, now);
         let is_connecting = link.is_starting() && now.since(self.started) < timeout;
-        let is_being_admitted = !is_silent
-            && !self.admission_idle
-            && voter.fault.is_none()
-            && matches!(
-                voter.verdict,
-                Verdict::Away | Verdict::Undecided { until: None }
-            );
+        let is_being_admitted = !is_silent && self.is_being_admitted(master);
         match self.check_voter(master, now) {
             Err(_) if is_connecting => Answer::Unanswered,
             Err(fault) if is_being_admitted && fault.kind() == FaultKind::NotAdmitted => {

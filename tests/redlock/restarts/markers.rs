@@ -1,9 +1,10 @@
 //! The contents of restart markers, and masters whose marker is missing, foreign or unreadable.
 
 use super::{SHORT_MAX_TTL, faults, is_quarantined, marker, ms, secs, settings, until};
-use crate::fixture::{GENEROUS, connect_all_with, connect_with};
+use crate::fixture::{GENEROUS, builder_for, connect_all_with, connect_with};
+use crate::support::{completes, connect_all};
 use quorumlock::{ErrorKind, FaultKind, Membership, Restarts};
-use quorumlock_masters::{Fleet, Server, eventually};
+use quorumlock_masters::{Fleet, Network, Rule, Server, eventually};
 
 /// A flush is detected at the next reconnect, or at once in watchful mode.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -167,4 +168,31 @@ async fn r25_what_is_no_marker_gives_no_vote() {
     let error = redlock.lock("a").wait(ms(300)).acquire().await.unwrap_err();
     assert!(error.is_bad_configuration(), "{error}");
     assert!(error.to_string().contains("quorumlock:member"), "{error}");
+}
+
+#[tokio::test]
+async fn a_master_whose_marker_is_being_read_is_reported_as_such() {
+    let network = Network::start(3);
+    let holder = connect_all(network.urls()).await;
+    let _guard = holder.lock("a").acquire().await.unwrap();
+    network.assert_key_on_all("a", GENEROUS);
+    network.relays[2].answers(Rule::Delay(ms(200)));
+    let redlock = connect_with(builder_for(network.relay_urls()).attempt_timeout(GENEROUS)).await;
+    let error = completes(async {
+        loop {
+            let error = redlock.lock("a").try_acquire().await.unwrap_err();
+            match faults(&error)[2] {
+                Some(FaultKind::NotAdmitted) => break error,
+                Some(_) => tokio::time::sleep(ms(20)).await,
+                // The moment has passed, and a new connection brings it back.
+                None => network.relays[2].cut(Default::default()),
+            }
+        }
+    })
+    .await;
+    let text = error.to_string();
+    assert!(
+        error.is_held() && text.contains("the check for a restart is still running"),
+        "{text}"
+    );
 }

@@ -1,5 +1,7 @@
 //! `quorumlock forget`: deletes the record of a periodic job.
 
+use std::time::SystemTime;
+
 use quorumlock::Redlock;
 use quorumlock::any::Lock;
 use serde_json::{Map, Value, json};
@@ -8,22 +10,47 @@ use crate::args::Forget;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;
+use crate::settings::{self, Settings};
 use crate::waiting::Waiting;
-use crate::{dates, names, settings};
+use crate::{dates, names, unmarked};
 
 pub(crate) async fn forget(
-    redlock: &Redlock,
+    settings: &Settings,
     args: &Forget,
     waiting: &Waiting,
-) -> Result<Answer, Failure> {
+) -> Result<Exit, Failure> {
     let resource = settings::resource(args.resource.name())?;
-    let lock = redlock.lock(&resource).into();
-    let start = waiting.perform(lock, Lock::forget_period).await?;
+    let delete = async |redlock: &Redlock| {
+        let lock = redlock.lock(&resource).into();
+        Ok(answer(
+            &resource,
+            waiting.perform(lock, Lock::forget_period).await?,
+        ))
+    };
+    let skip = async |redlock: &Redlock| {
+        // An invalid name is still an error.
+        redlock.status(&resource).await?;
+        Ok(Answer {
+            note: String::new(),
+            ..answer(&resource, None)
+        })
+    };
+    unmarked::run_unless_new(
+        Redlock::builder().identify(),
+        settings,
+        Some(waiting),
+        delete,
+        skip,
+    )
+    .await
+}
+
+fn answer(resource: &[u8], start: Option<SystemTime>) -> Answer {
     let mut json = Map::new();
-    names::put(&mut json, "resource", &resource);
+    names::put(&mut json, "resource", resource);
     json.insert("forgotten".to_owned(), json!(start.map(dates::period)));
-    let name = names::show(&resource);
-    Ok(Answer {
+    let name = names::show(resource);
+    Answer {
         note: match start {
             Some(start) => format!(
                 "forgot the period of \"{name}\" from {}",
@@ -33,5 +60,5 @@ pub(crate) async fn forget(
         },
         json: Some(Value::Object(json)),
         ..Answer::only(Exit::Done)
-    })
+    }
 }

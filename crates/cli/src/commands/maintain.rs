@@ -1,6 +1,6 @@
 //! The `masters` subcommands that change the configured masters.
 
-use quorumlock::{Answer as Reply, MasterAnswer, Membership, Redlock, Restarts};
+use quorumlock::{Answer as Reply, FaultKind, MasterAnswer, Membership, Redlock, Restarts};
 use serde_json::json;
 
 use crate::args::Maintenance;
@@ -9,12 +9,13 @@ use crate::failure::{Failure, master};
 use crate::render::{self, Answer};
 use crate::sanitize::redact;
 use crate::settings::Settings;
-use crate::{durations, session};
+use crate::{durations, session, unmarked};
 
 const UNCONFIRMED: &str = "this cannot be undone, and a fenced client from the first release of 0.1.0, or one without \
     the permission ~quorumlock:floor:*, would repeat tokens afterwards; confirm with --no-old-clients that none remains";
 
 pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Result<Exit, Failure> {
+    let work = async |redlock: &Redlock| perform(redlock, action).await;
     // The restart policy to connect with. Only for a repair may connecting admit masters.
     let restarts = match action {
         Maintenance::BoundFences {
@@ -22,12 +23,18 @@ pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Resul
         } => return Err(Failure::usage(UNCONFIRMED)),
         Maintenance::BoundFences { .. } => Restarts::ReadOnly,
         Maintenance::Admit { .. } | Maintenance::SetMaxTtl { .. } => Restarts::Off,
-        Maintenance::Repair { .. } => settings.restarts(),
+        Maintenance::Repair { .. } => {
+            return unmarked::run_unless_new(
+                Redlock::builder(),
+                settings,
+                None,
+                work,
+                nothing_to_repair,
+            )
+            .await;
+        }
     };
-    session::run_with(settings, restarts, None, async |redlock| {
-        perform(redlock, action).await
-    })
-    .await
+    session::run_with(settings, restarts, None, work).await
 }
 
 async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Failure> {
@@ -52,8 +59,15 @@ async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Fail
 }
 
 async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer>, Failure> {
-    for (number, membership) in (1..).zip(redlock.memberships()) {
-        if let Membership::Quarantined { left } = membership {
+    let memberships = redlock.memberships();
+    let are_all_up = !memberships.contains(&Membership::Unknown);
+    let left = |membership| match membership {
+        Membership::Quarantined { left } => Some(left),
+        Membership::Undecided { left } if are_all_up => left,
+        _ => None,
+    };
+    for (number, membership) in (1..).zip(memberships) {
+        if let Some(left) = left(membership) {
             render::complain(&format!(
                 "waiting {} for the quarantine of master {number} to end",
                 durations::show(left)
@@ -63,12 +77,31 @@ async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer
     if accept_loss {
         return Ok(redlock.repair_masters_accepting_loss().await?);
     }
-    let hint =
-        "\n  hint: run `quorumlock doctor`; if fencing tokens cannot jump, see --accept-loss";
-    redlock
-        .repair_masters()
-        .await
-        .map_err(|error| Failure::from(error).adding(hint))
+    redlock.repair_masters().await.map_err(|error| {
+        // Accepting a loss helps with no other fault.
+        let is_loss = error.masters().iter().all(|master| match master.answer() {
+            Reply::Failed(fault) => fault.kind() == FaultKind::Unrepaired,
+            _ => true,
+        });
+        let failure = Failure::from(error).adding("\n  hint: run `quorumlock doctor`");
+        match is_loss && failure.exit == Exit::Unavailable {
+            true => failure.adding("; if fencing tokens cannot jump, see --accept-loss"),
+            false => failure,
+        }
+    })
+}
+
+/// The result for masters that look new. Its JSON is that of any repair with nothing to copy.
+async fn nothing_to_repair(redlock: &Redlock) -> Result<Answer, Failure> {
+    // The status of any name lists the masters.
+    let status = redlock.status("repair").await?;
+    let masters = status.masters().iter().enumerate().map(|(index, master)| {
+        json!({"index": index, "address": master.address(), "answer": "granted", "detail": null})
+    });
+    Ok(Answer {
+        json: Some(json!({"masters": Vec::from_iter(masters)})),
+        ..Answer::only(Exit::Done)
+    })
 }
 
 /// One master's line of output, in which `done` is the word for success.

@@ -37,7 +37,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 const INVALID_RETRY_AFTER: Duration = Duration::from_secs(2);
 
 const TAKEN_FOR_NEW: &str = "taking the masters for new, as none has a restart marker; if yours can \
-                             restart empty, use strict mode (--restarts strict)";
+                             restart empty, use strict mode (`Restarts::Strict`)";
 
 pub(crate) struct AdmissionDriver {
     pub(super) engine: Rc<Engine>,

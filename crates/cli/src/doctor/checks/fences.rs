@@ -24,7 +24,7 @@ pub(super) fn counters(deployment: &Deployment) -> Vec<Finding> {
     } else {
         Finding::note("fences", format!("Too few masters are intact: fencing counters may have been lost {who}.")).with_advice(
             "The next fenced lock makes tokens jump to the time in microseconds. With QUORUMLOCK_FENCE_JUMP=off or a wrong clock, they may repeat instead, and guards report fence_may_repeat.",
-            "Nothing, unless tokens are flagged. Then run `quorumlock masters repair --accept-loss`, and `quorumlock raise-fence RESOURCE --seen N` for a resource that rejects new holders.",
+            "No action is needed unless they do. In that case, run `quorumlock masters repair --accept-loss`, and `quorumlock raise-fence RESOURCE --seen N` for a resource that rejects new holders.",
         )
     };
     finding.masters = lost;

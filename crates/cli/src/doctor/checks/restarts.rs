@@ -90,15 +90,9 @@ fn waiting(deployment: &Deployment) -> Vec<Finding> {
         let cause = fault.and_then(Fault::quarantine_cause);
         Some((index, cause.map(|it| it.to_string()).unwrap_or_default()))
     });
-    let fix = "Run `quorumlock masters repair`, which starts the quarantine if necessary and waits for it, before restarting another master. If the server has never been used, run `quorumlock masters admit`.";
-    let fix = match deployment.is_sole_group() {
-        true => {
-            "If the group is new, or replicas= was just added to its URL, run `quorumlock masters admit`. Otherwise wait."
-        }
-        false => fix,
-    };
     let voting = deployment
         .diagnosed(|it| matches!(it.membership, Membership::Member | Membership::Unwatched));
+    let fix = remedy_for_waiting(deployment, voting.len() >= deployment.quorum());
     let finding = |(indices, cause): (Vec<usize>, String)| {
         let waits = deployment
             .reached()
@@ -128,9 +122,21 @@ fn waiting(deployment: &Deployment) -> Vec<Finding> {
             ),
             false => Finding::warning("restarts", &indices, what),
         };
-        finding.with_advice(why, fix)
+        finding.with_advice(why, &fix)
     };
     group_equal(states).into_iter().map(finding).collect()
+}
+
+fn remedy_for_waiting(deployment: &Deployment, has_quorum: bool) -> String {
+    let mut fix = match deployment.masters.len() {
+        _ if deployment.is_sole_group() => "If the group is new, or replicas= was just added to its URL, run `quorumlock masters admit`. Otherwise wait.",
+        1 => "Wait: clients recover by themselves. If the server has never been used, run `quorumlock masters admit`.",
+        _ => "Wait: clients recover by themselves. Before you restart another master, run `quorumlock masters repair`. If the server has never been used, run `quorumlock masters admit`.",
+    }.to_owned();
+    if !has_quorum && deployment.masters.iter().all(|it| it.location.is_local()) {
+        fix.push_str(" For development only, --restarts off skips the quarantine; locks and fencing tokens can then repeat.");
+    }
+    fix
 }
 
 pub(super) fn unwatched(deployment: &Deployment) -> Vec<Finding> {

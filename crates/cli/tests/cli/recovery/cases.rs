@@ -1,6 +1,8 @@
 //! The limits of the recovery, and what the commands say about it.
 
-use quorumlock_masters::{Fleet, Group, Server, eventually};
+use std::time::Duration;
+
+use quorumlock_masters::{Fleet, Group, Server, Shift, eventually};
 
 use super::Outcome::{Ran, Refused};
 use super::{JUMPED, Shell, crash, restart_empty, restart_gracefully, tell};
@@ -74,6 +76,44 @@ fn a_counter_ahead_of_the_clock_stays_flagged_until_the_loss_is_accepted() {
     assert!(matches!(shell.token("b"), (JUMPED.., false)));
     shell.run("masters admit").expect(0);
     assert_eq!(shell.job("job"), Refused);
+}
+
+#[test]
+#[ignore = "needs cc"]
+fn tokens_continue_above_an_earlier_floor_after_the_clock_steps_back() {
+    let servers = [Server::builder().shifted_clock().start().unwrap()];
+    let shell = Shell::new(vec![servers[0].url()]);
+    servers[0].shift_clock(Shift::Ahead(Duration::from_secs(60)));
+    shell.run("masters admit").expect(0);
+    restart_gracefully(&servers);
+    shell.run("masters repair").expect(0);
+    tell(&servers, "SAVE");
+    let (lost, _) = shell.token("a");
+    servers[0].shift_clock(Shift::Behind(Duration::from_secs(60)));
+    crash(&servers);
+    assert_eq!(shell.token("a"), (lost, true));
+    let said = shell.run("masters repair");
+    assert!(said.expect(69).err.contains("an earlier jump"), "{said:?}");
+    assert_eq!(shell.token("b"), (lost, true));
+    shell.run("masters repair --accept-loss").expect(0);
+    assert_eq!(shell.token("c"), (lost, false));
+}
+
+#[test]
+fn a_restart_of_one_local_server_is_explained_for_a_developer() {
+    let fleet = Fleet::start(1);
+    let shell = Shell::new(fleet.urls()).with("MAX_TTL", "10m");
+    shell.run("run a -- true").expect(0);
+    restart_gracefully(&fleet);
+    let said = shell.run("run a -n -- true");
+    let hint = "development only, --restarts off";
+    assert!(said.expect(69).err.contains(hint), "{said:?}");
+    let doctor = shell.run("doctor --json").json().to_string();
+    assert!(
+        doctor.contains(hint) && !doctor.contains("masters repair`"),
+        "{doctor}"
+    );
+    shell.run("run a -n --restarts off -- true").expect(0);
 }
 
 #[test]

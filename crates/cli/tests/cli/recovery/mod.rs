@@ -1,6 +1,7 @@
 //! After a loss that was noticed, the product is right again by itself.
 
 mod cases;
+mod emptied;
 mod year;
 
 use quorumlock_masters::Server;
