@@ -247,6 +247,8 @@ If an --at-most-once job is refused because a restart may have lost its record,
 check that it has not run. This command then ends the refusal, for this job and
 this loss.
 
+On masters that look new, it does nothing unless --restarts is strict.
+
 With --json: {resource, forgotten}, which is {start, date} or null.";
 
 pub(crate) const FORGET_EXAMPLES: &str = "\
@@ -337,8 +339,9 @@ Let masters vote immediately, skipping quarantine.
 
 You vouch that these masters have lost no lock that may still be held. That is
 true of servers that were never used, and not of one that has just restarted or
-failed over. Running clients notice within a second. Masters without a maximum
-TTL record this --max-ttl; if any has another, nothing is admitted.
+failed over. Running clients notice within a second. The masters record
+--max-ttl. If they have another, a value that you state replaces it, with a
+warning; if you state none, nothing is admitted.
 
 A replicated group that is the only master needs this once: when it is new, or
 when all its clients have had ?replicas= added to the URL. There you also vouch
@@ -365,6 +368,8 @@ It copies fencing counters and the records of periodic jobs from the others. If
 too few of them are intact, fencing tokens jump to the time in microseconds,
 unless QUORUMLOCK_FENCE_JUMP is off. It needs all masters and the permission
 +scan. A user who may not read all keys repairs those of its --prefix.
+
+On masters that look new, it does nothing unless --restarts is strict.
 
 With --json: {\"masters\": [{index, address, answer, detail}]}.";
 

@@ -79,7 +79,6 @@ fn a_counter_ahead_of_the_clock_stays_flagged_until_the_loss_is_accepted() {
 }
 
 #[test]
-#[ignore = "needs cc"]
 fn tokens_continue_above_an_earlier_floor_after_the_clock_steps_back() {
     let servers = [Server::builder().shifted_clock().start().unwrap()];
     let shell = Shell::new(vec![servers[0].url()]);
