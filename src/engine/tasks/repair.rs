@@ -349,9 +349,14 @@ struct Source {
 }
 
 /// Whether time alone will let another master vote. An undecided one may depend on a master that
-/// is down, without which the repair fails anyway.
+/// is down or unwatched, and then the repair fails anyway.
 fn is_worth_waiting(masters: &[Membership]) -> bool {
-    let has_failed = |it: &Membership| matches!(it, Membership::Unknown | Membership::BadMarker);
+    let has_failed = |it: &Membership| {
+        matches!(
+            it,
+            Membership::Unknown | Membership::BadMarker | Membership::Unwatched
+        )
+    };
     masters.iter().any(|it| match it {
         Membership::Quarantined { .. } => true,
         Membership::Undecided { .. } => !masters.iter().any(has_failed),

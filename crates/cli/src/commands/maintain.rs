@@ -60,10 +60,16 @@ async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Fail
 
 async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer>, Failure> {
     let memberships = redlock.memberships();
-    let are_all_up = !memberships.contains(&Membership::Unknown);
+    let must_fail = [
+        Membership::Unknown,
+        Membership::BadMarker,
+        Membership::Unwatched,
+    ]
+    .iter()
+    .any(|it| memberships.contains(it));
     let left = |membership| match membership {
         Membership::Quarantined { left } => Some(left),
-        Membership::Undecided { left } if are_all_up => left,
+        Membership::Undecided { left } if !must_fail => left,
         _ => None,
     };
     for (number, membership) in (1..).zip(memberships) {

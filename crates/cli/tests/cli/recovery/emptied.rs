@@ -71,3 +71,14 @@ fn a_strict_repair_waits_for_empty_masters() {
         }
     }
 }
+
+#[test]
+fn a_repair_that_an_unwatched_master_must_fail_does_not_wait() {
+    let fleet = Fleet::start(3);
+    fleet[0]
+        .command(&["ACL", "SETUSER", "default", "-info"])
+        .unwrap();
+    let said = Shell::new(fleet.urls()).run("masters repair --max-ttl 1h");
+    assert!(said.expect(69).err.contains("unwatched"), "{said:?}");
+    assert!(!said.err.contains("waiting"), "{said:?}");
+}
