@@ -56,16 +56,17 @@ pub(crate) async fn run_unless_new(
         let reader = connect(Restarts::ReadOnly).await?;
         let end = waiting.and_then(|it| Some(it.began().after(it.bound()?)));
         let left = end.map_or(Duration::MAX, |end| end.left());
-        // If the wait is over, the reader serves to report why.
-        let Ok(masters) = tokio::time::timeout(left, examine(&reader)).await else {
-            return Ok(reader);
+        let choose = async {
+            found.set(examine(&reader).await);
+            match found.get() {
+                Masters::InUse => connect(settings.restarts()).await,
+                Masters::LookNew => Ok(reader.clone()),
+                Masters::Unknown => connect(Restarts::Strict).await,
+            }
         };
-        found.set(masters);
-        match masters {
-            Masters::InUse => connect(settings.restarts()).await,
-            Masters::LookNew => Ok(reader),
-            Masters::Unknown => connect(Restarts::Strict).await,
-        }
+        // If the wait is over, the reader serves to report why.
+        let chosen = tokio::time::timeout(left, choose).await;
+        chosen.unwrap_or(Ok(reader))
     };
     session::run_after(connecting, settings, waiting, async |redlock| {
         tokio::select! {

@@ -1,6 +1,7 @@
 //! What an operator runs after all masters of strict clients have restarted empty.
 
 use std::thread;
+use std::time::{Duration, Instant};
 
 use quorumlock_masters::{Fleet, Network, Rule};
 
@@ -81,4 +82,16 @@ fn a_repair_that_an_unwatched_master_must_fail_does_not_wait() {
     let said = Shell::new(fleet.urls()).run("masters repair --max-ttl 1h");
     assert!(said.expect(69).err.contains("unwatched"), "{said:?}");
     assert!(!said.err.contains("waiting"), "{said:?}");
+}
+
+/// It connects twice, and two connect timeouts would take ten seconds.
+#[test]
+fn forget_keeps_its_time_limit_on_a_hung_master() {
+    let network = Network::start(1);
+    network.relays[0].requests(Rule::Drop);
+    let began = Instant::now();
+    let said =
+        Shell::new(network.relay_urls()).run("forget job --connect-timeout 5s --wait 5500ms");
+    said.expect(69);
+    assert!(began.elapsed() < Duration::from_secs(10), "{said:?}");
 }
