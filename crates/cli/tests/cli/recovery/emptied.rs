@@ -1,9 +1,9 @@
 //! What an operator runs after all masters of strict clients have restarted empty.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorumlock_masters::{Fleet, Network, Rule};
+use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
 
 use super::Outcome::{Ran, Refused};
 use super::{JUMPED, Shell, restart_empty};
@@ -89,9 +89,9 @@ fn a_repair_that_an_unwatched_master_must_fail_does_not_wait() {
 fn forget_keeps_its_time_limit_on_a_hung_master() {
     let network = Network::start(1);
     network.relays[0].requests(Rule::Drop);
-    let began = Instant::now();
+    let watch = Stopwatch::start();
     let said =
         Shell::new(network.relay_urls()).run("forget job --connect-timeout 5s --wait 5500ms");
     said.expect(69);
-    assert!(began.elapsed() < Duration::from_secs(10), "{said:?}");
+    assert!(watch.elapsed() < Duration::from_secs(10), "{said:?}");
 }
