@@ -650,3 +650,40 @@ fn a_wait_behind_a_dead_client_names_the_queue() {
         )
     });
 }
+
+/// Each try waits for two silent masters, so its keys are in the way of every extension.
+#[test]
+fn a_holder_leaves_the_keys_of_a_rival_that_keeps_trying() {
+    let aligned = |job, tasks, wait| Client {
+        tasks,
+        wait,
+        aligned: true,
+        ..client(job, 9000, 200)
+    };
+    let clients = vec![
+        aligned(Exclusive, 1, 0),
+        Client {
+            usage: Run,
+            ..aligned(Reader, 3, FOREVER)
+        },
+        Client {
+            wait: 300,
+            ..client(Exclusive, 200, 200)
+        },
+    ];
+    let faults = vec![
+        Fault(Silence(Link(Some(0), Some(1))), 1834, 1834),
+        Fault(Cut(Link(Some(0), Some(2)), Both), 100, FOREVER),
+        Fault(Cut(Link(Some(0), Some(3)), Both), 100, FOREVER),
+    ];
+    passes(&Plan {
+        seed: 660000745,
+        masters: 5,
+        floors: true,
+        period: 3600000,
+        names: 2,
+        duration: 12000,
+        procedure: Some(ChangeList(vec![4, 3])),
+        ..plan(clients, faults)
+    });
+}

@@ -97,7 +97,8 @@ pub(super) struct Hold {
 /// A hold that has not ended.
 pub(super) struct Open {
     pub(super) held: Held,
-    /// When each master of its list was last seen with its keys, or else when it began.
+    /// When each master of its list was last seen with its keys, or else when it began, plus the
+    /// time for which rivals have had them there since.
     pub(super) seen: Vec<Millis>,
     /// The masters that its validity may rest on.
     pub(super) backers: BTreeSet<usize>,

@@ -10,7 +10,7 @@ use super::super::world::World;
 use super::Check;
 use super::fences::check_fences;
 use crate::lock::Held;
-use crate::quorum::quorum_of;
+use crate::quorum::{Readers, quorum_of};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -303,12 +303,16 @@ fn check_backing(world: &World<'_>, history: &mut History, request: &Request, he
 }
 
 /// A master that no client has had trouble with gets a holder's missing keys back (rule R16).
+///
+/// The time does not count while a rival's attempt has the key there, which nobody may overwrite.
 fn check_recreation(world: &World<'_>, history: &mut History, index: usize) {
     let request = history.holds[index].request.clone();
     for (place, master) in request.list.iter().enumerate() {
         let Open { held, seen, .. } = history.open.get_mut(&index).unwrap();
         if has_keys(world, *master, held, Duration::ZERO) {
             seen[place] = now();
+        } else if is_taken(world, *master, &request, held) {
+            seen[place] += super::INSPECT_EVERY;
         }
         if seen[place] + RECREATE_LIMIT > now() {
             continue;
@@ -323,6 +327,19 @@ fn check_recreation(world: &World<'_>, history: &mut History, index: usize) {
             );
         }
     }
+}
+
+/// Whether `master` stores a conflicting token in one of the keys of `held`.
+fn is_taken(world: &World<'_>, master: usize, request: &Request, held: &Held) -> bool {
+    held.resources().any(|name| {
+        let found = world
+            .server_of(master)
+            .string(&[world.tag().as_bytes(), name].concat());
+        found.is_some_and(|(value, _)| match request.job {
+            Job::Reader => Readers::parse(&value).is_none(),
+            _ => value != held.token().as_bytes(),
+        })
+    })
 }
 
 /// Whether `master` has the keys of `held` for at least `span`. For a group, its primary counts.

@@ -25,6 +25,8 @@ use super::plan::{Millis, Plan};
 use super::time::sleep;
 use super::world::World;
 
+const INSPECT_EVERY: Millis = 250;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Check {
     /// No lock has more holders than its kind allows.
@@ -67,7 +69,7 @@ pub(super) struct Violation {
 pub(super) async fn watch_masters(world: &World<'_>) {
     let mut strays = cleanup::Strays::default();
     loop {
-        sleep(250).await;
+        sleep(INSPECT_EVERY).await;
         holds::inspect(world);
         fences::inspect(world);
         strays.inspect(world);
