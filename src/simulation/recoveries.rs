@@ -217,7 +217,7 @@ fn a_strict_repair_waits_for_empty_masters_unless_they_fail() {
     }
 }
 
-/// Whoever releases first is paused at once, while the other waits for the lock.
+/// The first to release is paused at once, while the other waits for the lock.
 #[test]
 fn a_period_is_recorded_before_its_lock_is_released() {
     let job = Client {
