@@ -385,7 +385,11 @@ fn a_stopped_minority_does_not_hold_up_the_command() {
     output(on(&fleet), run("k", &["true"])).expect(0);
     fleet[2].pause();
     let watch = Stopwatch::start();
-    output(on(&fleet), run("k --ttl 1m --timeout 20s", &["true"])).expect(0);
+    output(
+        on(&fleet),
+        run("k --ttl 1m --timeout 20s --connect-timeout 20s", &["true"]),
+    )
+    .expect(0);
     // No step waits for the minority, except closing, for at most 100 ms.
     assert!(
         watch.elapsed() < Duration::from_secs(10),
