@@ -33,6 +33,15 @@ impl Silence {
         }
     }
 
+    /// The most that the round trip of a batch sent now may count for in `rtt`.
+    ///
+    /// A later reply may have sat through a partition, a hung server or a pause of this process, and
+    /// would delay the next suspicion by three times as long. A path that stays slow raises this
+    /// limit with each reply.
+    pub(crate) fn max_sample(rtt: &RttEstimator) -> Duration {
+        SUSPECT_AFTER.max(rtt.probe_timeout(Duration::MAX))
+    }
+
     /// How long a reply was waited for, once the socket is suspect.
     pub(crate) fn suspicion(&self) -> Option<Duration> {
         self.suspect.then_some(self.suspect_after)

@@ -687,3 +687,34 @@ fn a_holder_leaves_the_keys_of_a_rival_that_keeps_trying() {
         ..plan(clients, faults)
     });
 }
+
+/// The pause is the first round trip that the link measures.
+#[test]
+fn a_silent_socket_is_replaced_promptly_after_a_pause() {
+    let clients = vec![
+        Client {
+            tasks: 0,
+            wait: 3000,
+            ..client(Fenced, 20, 500)
+        },
+        Client {
+            aligned: true,
+            ..client(Fenced, 20, 200)
+        },
+    ];
+    let faults = vec![Fault(Silence(Link(None, Some(1))), 3929, 3929)];
+    passes(&Plan {
+        seed: 660009350,
+        names: 40,
+        duration: 10000,
+        procedure: Some(ChangeMaxTtl),
+        triggers: vec![Trigger {
+            step: Step::Admit,
+            client: None,
+            from: 2246,
+            skip: 2,
+            faults: vec![Fault(Pause(0, Threads::Engine), 0, 1690)],
+        }],
+        ..plan(clients, faults)
+    });
+}

@@ -81,8 +81,6 @@ pub(crate) struct Link {
     /// When the current socket was opened. Its server process was running by then.
     pub(super) connected_at: Moment,
     disconnected_at: Moment,
-    /// When the latest stall ended.
-    resumed_at: Moment,
     /// Receives the keys whose release had subscribers.
     advisory: Arc<Advisory>,
 }
@@ -103,6 +101,8 @@ struct InFlight {
     requests: Vec<Request>,
     encoded: Arc<Encoded>,
     sent_at: Moment,
+    /// The most that its round trip counts for in the average.
+    max_sample: Duration,
     /// Whether an earlier batch was unanswered when this one was sent.
     overlaps: bool,
 }
@@ -152,7 +152,6 @@ impl Link {
             wake: false,
             connected_at: Moment::ZERO,
             disconnected_at: Moment::ZERO,
-            resumed_at: Moment::ZERO,
             advisory: Arc::clone(advisory),
         }
     }
@@ -351,6 +350,7 @@ impl Link {
             requests,
             encoded,
             sent_at: now,
+            max_sample: Silence::max_sample(&self.rtt),
             overlaps,
         });
         if !overlaps {
@@ -369,13 +369,12 @@ impl Link {
         now: Moment,
     ) -> Option<Fault> {
         let sent = self.in_flight.pop_front()?;
-        self.latency.handle_reply(now.since(sent.sent_at));
+        let took = now.since(sent.sent_at);
+        self.latency.handle_reply(took);
         match self.status {
-            // A batch that sat through a stall would delay the next suspicion by seconds.
-            Status::Up if sent.sent_at < self.resumed_at => {}
-            Status::Up => self.rtt.handle_round(now.since(sent.sent_at)),
+            Status::Up => self.rtt.handle_round(took.min(sent.max_sample)),
             Status::Stalled => {
-                (self.status, self.resumed_at) = (Status::Up, now);
+                self.status = Status::Up;
                 self.health.handle_reachable();
             }
             Status::Starting | Status::Reconnecting(_) | Status::Down(_) => {}

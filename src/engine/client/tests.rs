@@ -377,6 +377,31 @@ fn a_silent_socket_becomes_suspect_then_stalled_and_recovers() {
 }
 
 #[test]
+fn a_long_pause_does_not_postpone_the_next_suspicion() {
+    let mut fixture = Fixture::new(1);
+    let _first = fixture.acquire("a");
+    assert_eq!(fixture.written(0), 1);
+    fixture.now = fixture.now.plus(5 * TIMEOUT); // no timer fires
+    fixture.reply(0, vec![Value::Nil]);
+    let _second = fixture.acquire("b");
+    assert_ne!(fixture.written(0), 0);
+    fixture.wait(TIMEOUT * 3 / 4);
+    assert!(fixture.client.links()[0].suspicion().is_some());
+}
+
+#[test]
+fn a_slow_path_is_suspected_only_once() {
+    let mut fixture = Fixture::new(1);
+    for (name, suspect) in [("a", true), ("b", false), ("c", false)] {
+        let _attempt = fixture.acquire(name);
+        assert_eq!(fixture.written(0), 1);
+        fixture.wait(TIMEOUT * 7 / 10);
+        assert_eq!(fixture.client.links()[0].suspicion().is_some(), suspect);
+        fixture.reply(0, vec![Value::Nil]);
+    }
+}
+
+#[test]
 fn r25_a_queued_set_is_not_sent_on_the_next_connection() {
     let mut fixture = Fixture::new(1);
     let _attempt = fixture.acquire("a");
