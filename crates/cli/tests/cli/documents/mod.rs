@@ -9,6 +9,7 @@ mod error_messages;
 mod helpers;
 mod links;
 mod numbers;
+mod own_server;
 mod page;
 mod recipes;
 mod session;
@@ -70,7 +71,10 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
             return Err(format!("nothing tells the reader to save it as {name}"));
         }
     }
-    if !matches!(block.needs(), None | Some("python" | "node" | "go")) {
+    if !matches!(
+        block.needs(),
+        None | Some("python" | "node" | "go" | "server")
+    ) {
         return Err("no test runs blocks that need this tool".to_owned());
     }
     match block.language.as_str() {

@@ -2,9 +2,10 @@
 //!
 //! A shell block without a mark is run. A mark is a comment in the line above the block:
 //!
-//! - `<!-- not run: WHY -->`: it names servers or programs that only readers have.
+//! - `<!-- not run: WHY -->`: it names programs or files that only readers have.
 //! - `<!-- file: NAME -->`: the reader saves it as NAME; blocks below use it.
 //! - `<!-- needs: TOOL -->`: it is run by the test for `python`, `node` or `go`, which can be skipped.
+//!   With `server`, a temporary server takes the place of `localhost:6379`.
 //! - `<!-- same as: PATH -->`: it is an excerpt from that file of the repository, which is tested.
 
 use super::root;

@@ -2,6 +2,7 @@
 
 mod cases;
 mod emptied;
+mod one_server;
 mod year;
 
 use quorumlock_masters::Server;
