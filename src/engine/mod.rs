@@ -26,5 +26,5 @@ pub(crate) use shared::{
 pub use shared::{
     Attempts, Clearance, Diagnosis, DisabledFeature, Membership, PendingCleanup, WakeUps,
 };
-pub(crate) use tasks::period_replies;
+pub(crate) use tasks::{RelayedReading, period_replies};
 pub(crate) use thread::EngineHandle;

@@ -46,7 +46,7 @@ pub struct Builder {
     fair: bool,
     identify: bool,
     probing: bool,
-    restarts: Restarts,
+    pub(super) restarts: Restarts,
     fence_jump: Option<bool>,
     warn_held_percent: u32,
 }
@@ -358,12 +358,7 @@ impl Builder {
             masters: masters.len(),
             timeout: self.attempt_timeout,
         };
-        let admission = AdmissionConfig {
-            masters: masters.len(),
-            longest_ttl: stored_max_ttl(self.max_ttl.unwrap_or(DEFAULT_MAX_TTL)),
-            drift: Drift::from_ppm(self.drift_ppm),
-            policy: self.restarts.policy(),
-        };
+        let admission = self.admission(masters.len());
         let next = self.next_max_ttl.map(stored_max_ttl);
         let settings = Settings {
             quorum_config,
@@ -406,6 +401,24 @@ impl Builder {
         let redlock = self.build()?;
         redlock.connected(grace).await?;
         Ok(redlock)
+    }
+
+    fn admission(&self, masters: usize) -> AdmissionConfig {
+        AdmissionConfig {
+            masters,
+            longest_ttl: stored_max_ttl(self.max_ttl.unwrap_or(DEFAULT_MAX_TTL)),
+            drift: Drift::from_ppm(self.drift_ppm),
+            policy: self.restarts.policy(),
+        }
+    }
+
+    /// The editor for a single server, which also accepts the maximum TTL that is `recorded` there.
+    pub(super) fn sole_editor(&self, recorded: Option<Duration>) -> MarkerEditor {
+        let (mut admission, mut next) = (self.admission(1), self.next_max_ttl);
+        if let Some(recorded) = recorded {
+            (admission.longest_ttl, next) = (recorded, next.max(self.max_ttl));
+        }
+        MarkerEditor::new(admission, next.map(stored_max_ttl))
     }
 
     /// The longest TTL of a request: the shorter value while the maximum TTL is being changed.

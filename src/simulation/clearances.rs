@@ -9,7 +9,8 @@ use super::regressions::{client, cut, plan};
 use super::time::{now, sleep, span, together, up_to};
 use super::world::{self, World};
 use crate::engine::Clearance;
-use crate::lock::{Redlock, Restarts};
+use crate::lock::{Builder, Redlock, Restarts};
+use crate::master::Memory;
 use crate::quorum::MARKER_KEY;
 use crate::sys::random;
 use std::cell::RefCell;
@@ -54,23 +55,53 @@ fn sighting(world: &World<'_>) -> Option<(String, String)> {
     Some((server.run_id().to_string(), String::from_utf8(marker).ok()?))
 }
 
-async fn run_client(world: &World<'_>, index: usize, seen: &RefCell<BTreeSet<(usize, &str)>>) {
-    let connect = || -> Redlock {
-        let builder = world.builder(index, &world.current_settings());
-        builder.restarts(Restarts::Guarded).build().unwrap()
+/// Judges without a handle, through the client's own connection.
+fn relay(server: &Memory, builder: &Builder, earlier: Option<&Clearance>) -> Clearance {
+    let call = |words: &[&str]| -> Vec<String> {
+        let words = Vec::from_iter(words.iter().map(|word| Vec::from(*word)));
+        redis::from_redis_value(server.call(&words).unwrap()).unwrap_or_default()
     };
-    let (mut redlock, mut earlier) = (connect(), None::<Clearance>);
+    let sections = ["server", "replication", "keyspace", "stats", "commandstats"];
+    let info = sections.map(|name| call(&["INFO", name])).concat();
+    let records = ["member", "lineage", "cause", "flushed"]
+        .map(|name| call(&["GET", &format!("quorumlock:{name}")]).concat());
+    let replies = [vec![info.join("\n")], call(&["TIME"]), records.into()].concat();
+    let replies = std::array::from_fn(|index| Some(&*replies[index]));
+    let (clearance, records) = builder.clearance(replies, span(0), true, earlier).unwrap();
+    for [key, value, ttl] in &records {
+        match ttl.is_empty() {
+            true => call(&["SET", key, value]),
+            false => call(&["SET", key, value, "PX", ttl]),
+        };
+    }
+    clearance
+}
+
+async fn run_client(world: &World<'_>, index: usize, seen: &RefCell<BTreeSet<(usize, &str)>>) {
+    let builder = || {
+        let builder = world.builder(index, &world.current_settings());
+        builder.restarts(Restarts::Guarded)
+    };
+    let (mut redlock, mut earlier) = (None::<Redlock>, None::<Clearance>);
     loop {
         sleep(up_to(300)).await;
         if index == NEWCOMER || index == ROTATING && random::draw().is_multiple_of(2) {
-            redlock = connect();
+            redlock = None;
         }
         let Some((run_id, marker)) = sighting(world) else {
             continue;
         };
         let given = earlier.take().filter(|_| index != NEWCOMER);
-        let clearance = redlock.clearance(&run_id, None, &marker, given).await;
-        let clearance = earlier.insert(clearance.unwrap());
+        // By the seed, clients relay never, half of the time, or always.
+        let clearance = earlier.insert(if random::draw() % 2 < world.plan.seed / 60 {
+            relay(&world.servers[0], &builder(), given.as_ref())
+        } else {
+            let redlock = redlock.get_or_insert_with(|| builder().build().unwrap());
+            redlock
+                .clearance(&run_id, None, &marker, given)
+                .await
+                .unwrap()
+        });
         // Only a client with a history can tell an emptied server from a new one.
         let looks_new = marker.split(' ').nth(2) == Some("0");
         if sighting(world) != Some((run_id, marker)) {
@@ -95,7 +126,7 @@ async fn run_client(world: &World<'_>, index: usize, seen: &RefCell<BTreeSet<(us
 #[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
 fn external_locks_wait_for_restarts_and_not_for_flushes() {
     let seen = RefCell::default();
-    for seed in 0..60 {
+    for seed in 0..180 {
         world::run_beside(&draw(seed), false, async |world| {
             together([DISTURBED, ROTATING, NEWCOMER].map(|it| run_client(world, it, &seen))).await;
         });

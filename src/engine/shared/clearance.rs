@@ -1,7 +1,7 @@
 //! The question whether a server may grant external locks, and its answer.
 
 use crate::master::Fault;
-use crate::quorum::{Judgement, Marker, Moment, Process};
+use crate::quorum::{AdmissionConfig, Judgement, Marker, Moment, Process};
 use crate::sys::clock;
 use std::time::Duration;
 
@@ -19,6 +19,9 @@ pub struct Clearance {
     pub(in crate::engine) sighting: Sighting,
     pub(in crate::engine) began: Moment,
     pub(in crate::engine) judgement: Option<Judgement>,
+    /// The end of the wait that strict mode adds while no handle can judge the server.
+    pub(in crate::engine) not_before: Moment,
+    pub(in crate::engine) is_misdirected: bool,
     pub(in crate::engine) is_watched: bool,
     pub(in crate::engine) is_waived: bool,
     pub(in crate::engine) fault: Option<Fault>,
@@ -26,9 +29,58 @@ pub struct Clearance {
 }
 
 impl Clearance {
+    /// Starts with the earlier judgement.
+    pub(in crate::engine) fn new(
+        sighting: Sighting,
+        earlier: Option<&Self>,
+        began: Moment,
+    ) -> Self {
+        Self {
+            sighting,
+            began,
+            judgement: earlier.and_then(|it| it.judgement),
+            not_before: Moment::ZERO,
+            is_misdirected: false,
+            is_watched: sighting.process.is_some(),
+            is_waived: false,
+            fault: None,
+            other_max_ttl: None,
+        }
+    }
+
+    /// Judges by the sighting alone, since `fault` has prevented an admission.
+    pub(in crate::engine) fn handle_fault(
+        &mut self,
+        fault: Fault,
+        earlier: Option<&Self>,
+        config: &AdmissionConfig,
+        waives: bool,
+    ) {
+        let is_repeated =
+            earlier.is_some_and(|it| it.fault.is_some() && it.sighting == self.sighting);
+        if let Some(process) = self.sighting.process {
+            self.judgement = Some(Judgement::without_admission(
+                process,
+                self.sighting.marker,
+                self.judgement,
+                waives || is_repeated,
+                config,
+                clock::now(),
+            ));
+        }
+        self.fault = Some(fault);
+    }
+
     /// The time until grants count; `None` if the server hides what would show a restart.
     pub fn quarantine(&self) -> Option<Duration> {
-        Some(clock::now().until(self.judgement.filter(|_| self.is_watched)?.from))
+        let from = self.judgement.filter(|_| self.is_watched)?.from;
+        Some(clock::now().until(from.max(self.not_before)))
+    }
+
+    /// Whether the handle has found another process than the caller, which is a fault, or another
+    /// marker, as in another database. Either may also have changed in between.
+    pub fn is_misdirected(&self) -> bool {
+        self.is_misdirected
     }
 
     /// Whether a flush or an eviction was disregarded.

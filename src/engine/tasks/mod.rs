@@ -20,6 +20,7 @@ mod subscriber;
 mod supervisor;
 mod trust;
 
+pub(crate) use admission::RelayedReading;
 pub(super) use engine::Engine;
 pub(crate) use period::period_replies;
 

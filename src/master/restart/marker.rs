@@ -81,6 +81,13 @@ impl ServerReport {
         commands
     }
 
+    /// Parses the replies to `INFO all` and a later `TIME`.
+    pub(crate) fn parse_all(info: Value, time: Value) -> Result<Self, Fault> {
+        let mut replies = vec![info; Self::commands(true).len()];
+        replies[2] = time;
+        Self::parse(&replies)
+    }
+
     /// Parses the replies to [`commands`](Self::commands). A server that omits what is needed is
     /// reported like one that forbids it.
     pub(crate) fn parse(replies: &[Value]) -> Result<Self, Fault> {

@@ -15,7 +15,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Marker, RunId, ServerTime};
+use super::{AdmissionConfig, Marker, MarkerState, RestartPolicy, RunId, ServerTime};
 use crate::quorum::Moment;
 use std::time::Duration;
 
@@ -65,11 +65,24 @@ pub(crate) struct ErasureEvidence {
 }
 
 impl Judgement {
-    /// The marker that shows that `process` must not be taken for a new server.
+    /// The marker that shows that `process` must not be treated as a new server.
     pub(crate) fn marker_to_remember(&self, process: &Process, now: Moment) -> Option<Marker> {
         let is_waiting = self.is_restart && self.from > now;
-        self.marker
-            .filter(|it| is_waiting || it.run_id != process.run_id)
+        // A process that never had a marker may have granted locks all the same.
+        let marker = self.marker.unwrap_or(Marker {
+            state: MarkerState::Member,
+            run_id: self.process.run_id,
+            since: ServerTime::LONG_AGO,
+            longest_ttl: Duration::ZERO,
+        });
+        (is_waiting || marker.run_id != process.run_id).then_some(marker)
+    }
+
+    /// Keeps the count of erasures while the marker stays: a disregarded one still explains the next.
+    pub(crate) fn following(self, earlier: Option<Self>) -> Self {
+        let first = earlier.filter(|it| it.marker == self.marker);
+        let erasures = first.unwrap_or(self).erasures;
+        Self { erasures, ..self }
     }
 
     /// Takes any erasure's part out of admission's judgement. Also returns whether the result should
@@ -108,20 +121,23 @@ impl Judgement {
 
     /// The judgement while admission has none of `process`, whose marker is `stored`.
     ///
-    /// Whatever may have lost locks waits for a whole `quarantine`, which needs no evidence.
+    /// Whatever may have lost locks waits for a whole quarantine, which needs no evidence. With
+    /// `ignores_marker`, only another process ends the earlier judgement.
     pub(crate) fn without_admission(
         process: Process,
         stored: Option<Marker>,
         earlier: Option<Self>,
-        waives: bool,
-        quarantine: Duration,
+        ignores_marker: bool,
+        config: &AdmissionConfig,
         now: Moment,
     ) -> Self {
         let still_holds =
-            |it: &Self| process.continues(&it.process) && (waives || it.marker == stored);
+            |it: &Self| process.continues(&it.process) && (ignores_marker || it.marker == stored);
         let has_lost_nothing =
             |it: Marker| it.run_id == process.run_id && it.since <= ServerTime::LONG_AGO;
-        let is_new = waives && earlier.is_none() && stored.is_none_or(has_lost_nothing);
+        let may_be_new = config.policy == RestartPolicy::Usual && earlier.is_none();
+        let is_new = may_be_new && stored.is_none_or(has_lost_nothing);
+        let quarantine = config.quarantine();
         earlier.filter(still_holds).unwrap_or(Self {
             process,
             from: if is_new { now } else { now.plus(quarantine) },

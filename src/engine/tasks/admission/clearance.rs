@@ -1,19 +1,20 @@
 //! Gathers the evidence for a [`Judgement`] of the only master, and keeps its flush record.
 
-use super::AdmissionDriver;
+use super::{AdmissionDriver, State};
 use crate::engine::shared::{Clearance, Sighting};
 use crate::master::commands::parse;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, QuarantineCause as Cause, ask};
 use crate::quorum::{
     ErasureEvidence, InvalidMarker, Judgement, Known, MarkerState, Moment, Process, RestartPolicy,
-    ServerFacts, ServerTime,
+    ServerTime,
 };
 use crate::sys::clock;
+use std::time::Duration;
 
 /// Holds `RUN_ID SINCE END`: for external locks, that marker's quarantine ends at the server time `END`.
-const FLUSH_KEY: &[u8] = b"quorumlock:flushed";
-const MASTER: usize = 0;
+pub(super) const FLUSH_KEY: &str = "quorumlock:flushed";
+pub(super) const MASTER: usize = 0;
 
 impl AdmissionDriver {
     /// Judges the process in `sighting`, by a reading that begins after this call.
@@ -29,38 +30,23 @@ impl AdmissionDriver {
             return shared.clone();
         }
         let earlier = given.iter().chain(&*latest).max_by_key(|it| it.began);
-        let mut clearance = Clearance {
-            judgement: earlier.and_then(|it| it.judgement),
-            sighting,
-            began: clock::now(),
-            is_watched: sighting.process.is_some(),
-            is_waived: false,
-            fault: None,
-            other_max_ttl: None,
-        };
+        let mut clearance = Clearance::new(sighting, earlier, clock::now());
         if let Err(fault) = self.judge(&mut clearance).await {
             if let Known::Spoilt(InvalidMarker::OtherTtl(other)) = self.known() {
                 clearance.other_max_ttl = Some(other);
             }
             clearance.is_watched &= self.known() != Known::Unreadable;
-            if let Some(process) = sighting.process {
-                let (earlier, waives) = (clearance.judgement, self.waives());
-                let quarantine = self.engine.core.settings.markers.config().quarantine();
-                clearance.judgement = Some(Judgement::without_admission(
-                    process,
-                    sighting.marker,
-                    earlier,
-                    waives,
-                    quarantine,
-                    clock::now(),
-                ));
-            }
-            clearance.fault = Some(fault);
+            let config = self.engine.core.settings.markers.config();
+            clearance.handle_fault(fault, earlier, &config, self.waives());
         }
         latest.insert(clearance).clone()
     }
 
     async fn judge(&self, clearance: &mut Clearance) -> Result<(), Fault> {
+        self.state.borrow_mut().retries_forbidden = true;
+        if self.known() == Known::Unreadable {
+            self.recheck_admission(MASTER);
+        }
         self.settle().await;
         let before = self.admitted();
         if self.known() == Known::Unreadable {
@@ -72,11 +58,13 @@ impl AdmissionDriver {
             self.settle().await;
         }
         let fresh = fresh?;
+        // What the caller knows of its server must not quarantine another.
+        check_process(clearance, fresh.process(), fresh.process())?;
         let (seen, mut earlier) = (fresh.observation(), clearance.judgement);
         let marker = earlier.and_then(|it| it.marker_to_remember(&fresh.process(), clock::now()));
         let knows_of_a_loss = before.as_ref().is_ok_and(|(old, _)| records_a_loss(old));
         match before {
-            // The caller outlives handles, and this one may take a restarted server for new.
+            // The caller outlives handles, and this one may treat a restarted server as new.
             _ if marker.is_some() && !knows_of_a_loss => {
                 self.state.borrow_mut().remembered[MASTER] = marker;
                 self.recheck_admission(MASTER);
@@ -86,8 +74,7 @@ impl AdmissionDriver {
                 if earlier.is_some_and(|it| !own.process.continues(&it.process)) {
                     earlier = Some(own);
                 }
-                // As for this handle's own grants, an erasure counts only with replication.
-                if self.waives() && !fresh.report.replicated && !records_a_loss(&fresh) {
+                if self.waives() && disregards_erasures(&fresh) {
                     clearance.is_waived = seen.marker.is_none();
                 } else if fresh.stored[0] != old.stored[0] || seen.lineage_changed {
                     self.recheck_admission(MASTER);
@@ -97,24 +84,21 @@ impl AdmissionDriver {
         }
         self.settle().await;
         let (snapshot, mut judgement) = self.admitted()?;
-        let is_judged = |it| Process::continues(&it, &judgement.process);
-        if !is_judged(fresh.process()) || !clearance.sighting.process.is_none_or(is_judged) {
-            let detail = "its address has led to two processes";
-            return Err(Fault::with_detail(FaultKind::NotAdmitted, detail));
-        }
+        check_process(clearance, fresh.process(), judgement.process)?;
         judgement.erasures = fresh.erasures();
         if self.waives() && judgement.from > clock::now() {
-            let (server, cause) = (seen.server, snapshot.cause);
+            let cause = snapshot.cause;
+            let reading = Snapshot { cause, ..fresh };
             judgement = self
-                .waive(judgement, earlier, server, cause, clearance.began)
+                .waive(judgement, earlier, &reading, clearance.began)
                 .await;
             clearance.is_waived = !judgement.is_restart;
         }
-        // An erasure that was disregarded still explains the next marker.
-        if let Some(same) = earlier.filter(|it| it.marker == judgement.marker) {
-            judgement.erasures = same.erasures;
-        }
-        clearance.judgement = Some(judgement);
+        // A database without a marker has nothing to add, but its clients must learn of a restart.
+        let theirs = clearance.sighting.marker;
+        let is_waiting = judgement.is_restart && judgement.from > clock::now();
+        clearance.is_misdirected = theirs != seen.marker && (theirs.is_some() || is_waiting);
+        clearance.judgement = Some(judgement.following(earlier));
         Ok(())
     }
 
@@ -122,70 +106,33 @@ impl AdmissionDriver {
         &self,
         judgement: Judgement,
         earlier: Option<Judgement>,
-        server: ServerFacts,
-        cause: Option<Cause>,
+        reading: &Snapshot,
         began: Moment,
     ) -> Judgement {
-        // The server's time is from between `began` and `now`. Conversions err on the late side.
-        let now = clock::now();
         let quarantine = self.engine.core.settings.markers.config().quarantine();
-        let mut subject = None;
-        if let Some(marker) = judgement.marker
-            && self.may_set(MASTER, FLUSH_KEY).await
-        {
-            subject = Some(format!("{} {} ", marker.run_id, marker.since.as_millis()));
+        let key = FLUSH_KEY.as_bytes();
+        if !self.may_set(MASTER, key).await {
+            return waive(judgement, earlier, reading, None, quarantine, began).0;
         }
-        let recorded = async {
-            let subject = subject.as_ref()?;
-            let reply = self.engine.query(MASTER, ask(&[b"GET", FLUSH_KEY])).await;
-            let end = parse::text(&reply.ok()?)?.strip_prefix(subject)?.parse();
-            Some(now.plus(server.time.until(ServerTime::from_millis(end.ok()?))))
-        };
-        let evidence = ErasureEvidence {
-            marker_was_lost: matches!(
-                cause,
-                Some(
-                    Cause::Flush | Cause::Eviction | Cause::FlushOrEviction | Cause::MissingMarker
-                )
-            ),
-            had_predecessor: cause == Some(Cause::Restart),
-            after_start: (!server.promoted)
-                .then(|| now.plus(quarantine.saturating_sub(server.uptime))),
-            recorded: recorded.await,
-        };
-        let (waived, is_news) = judgement.waive(earlier, evidence, now);
-        if let Some(subject) = subject.filter(|_| is_news) {
-            let end = match waived.from > now {
-                true => server.time.plus(began.until(waived.from)),
-                false => ServerTime::ZERO,
-            };
-            let mut record = ask(&[b"SET", FLUSH_KEY]);
-            record.arg(format!("{subject}{}", end.as_millis()));
-            record.arg("PX").arg(quarantine.as_millis().to_string());
+        let reply = self.engine.query(MASTER, ask(&[b"GET", key])).await;
+        let recorded = reply.as_ref().ok().and_then(parse::text);
+        let (waived, record) = waive(judgement, earlier, reading, recorded, quarantine, began);
+        if let Some(record) = record {
+            let ttl = quarantine.as_millis().to_string();
+            let set = ask(&[b"SET", key, record.as_bytes(), b"PX", ttl.as_bytes()]);
             // Without it, a new client only has less evidence.
-            drop(self.engine.query(MASTER, record).await);
+            drop(self.engine.query(MASTER, set).await);
         }
         waived
     }
 
-    /// Admission's latest reading and its judgement.
     fn admitted(&self) -> Result<(Snapshot, Judgement), Fault> {
         let state = self.state.borrow();
-        let (Known::Member(from) | Known::Seen(from), Some(snapshot)) =
-            (self.known(), state.snapshot(MASTER))
-        else {
+        state.judgement().ok_or_else(|| {
             let refusal = self.engine.links().check_voter(MASTER, clock::now()).err();
             let fault = refusal.or(state.fault(MASTER));
-            return Err(fault.unwrap_or(Fault::new(FaultKind::NotAdmitted)));
-        };
-        let judgement = Judgement {
-            process: snapshot.process(),
-            from,
-            is_restart: true,
-            marker: snapshot.observation().marker,
-            erasures: 0,
-        };
-        Ok((snapshot.clone(), judgement))
+            fault.unwrap_or(Fault::new(FaultKind::NotAdmitted))
+        })
     }
 
     async fn settle(&self) {
@@ -201,6 +148,71 @@ impl AdmissionDriver {
         let settings = &self.engine.core.settings;
         settings.admission.policy == RestartPolicy::Usual && !settings.watchful
     }
+}
+
+impl State {
+    /// Admission's latest reading and its judgement.
+    pub(super) fn judgement(&self) -> Option<(Snapshot, Judgement)> {
+        let (Known::Member(from) | Known::Seen(from)) = self.machine.view(MASTER).known else {
+            return None;
+        };
+        let snapshot = self.snapshot(MASTER)?;
+        let judgement = Judgement {
+            process: snapshot.process(),
+            from,
+            is_restart: true,
+            marker: snapshot.observation().marker,
+            erasures: 0,
+        };
+        Some((snapshot.clone(), judgement))
+    }
+}
+
+/// Fails unless both the caller's process and the one that was `read` are the `judged` one.
+fn check_process(clearance: &mut Clearance, read: Process, judged: Process) -> Result<(), Fault> {
+    let mut seen = clearance.sighting.process.iter().chain([&read]);
+    if seen.all(|it| it.continues(&judged)) {
+        return Ok(());
+    }
+    clearance.is_misdirected = true;
+    let detail = "its address has led to two processes";
+    Err(Fault::with_detail(FaultKind::NotAdmitted, detail))
+}
+
+/// Applies [`Judgement::waive`], given the flush record. Also returns the new record, if any.
+pub(super) fn waive(
+    judgement: Judgement,
+    earlier: Option<Judgement>,
+    reading: &Snapshot,
+    record: Option<&str>,
+    quarantine: Duration,
+    began: Moment,
+) -> (Judgement, Option<String>) {
+    // The server's time is from between `began` and `now`. Conversions err on the late side.
+    let (server, now) = (reading.report.facts, clock::now());
+    let subject = (judgement.marker).map(|it| format!("{} {} ", it.run_id, it.since.as_millis()));
+    let recorded = record.and_then(|it| it.strip_prefix(subject.as_ref()?)?.parse().ok());
+    let evidence = ErasureEvidence {
+        marker_was_lost: matches!(
+            reading.cause,
+            Some(Cause::Flush | Cause::Eviction | Cause::FlushOrEviction | Cause::MissingMarker)
+        ),
+        had_predecessor: reading.cause == Some(Cause::Restart),
+        after_start: (!server.promoted).then(|| now.plus(quarantine.saturating_sub(server.uptime))),
+        recorded: recorded.map(|end| now.plus(server.time.until(ServerTime::from_millis(end)))),
+    };
+    let (waived, is_news) = judgement.waive(earlier, evidence, now);
+    let end = match waived.from > now {
+        true => server.time.plus(began.until(waived.from)),
+        false => ServerTime::ZERO,
+    };
+    let record = subject.map(|it| format!("{it}{}", end.as_millis()));
+    (waived, record.filter(|_| is_news))
+}
+
+/// As for a handle's own grants, an erasure counts only with replication, or once it is recorded.
+pub(super) fn disregards_erasures(snapshot: &Snapshot) -> bool {
+    !snapshot.report.replicated && !records_a_loss(snapshot)
 }
 
 /// Whether there is a marker other than that of a new server.

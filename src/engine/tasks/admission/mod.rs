@@ -10,7 +10,10 @@ mod causes;
 mod clearance;
 mod markers;
 mod max_ttl;
+mod relayed;
 mod watch;
+
+pub(crate) use relayed::RelayedReading;
 
 use super::Engine;
 use crate::engine::client::{Link, Voter};
@@ -35,6 +38,8 @@ use tokio::sync::{Mutex, Notify};
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// When to read an invalid marker again, which an operator has to fix.
 const INVALID_RETRY_AFTER: Duration = Duration::from_secs(2);
+/// When to try a forbidden reading again. Each try adds to the ACL's log.
+const FORBIDDEN_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 const TAKEN_FOR_NEW: &str = "taking the masters for new, as none has a restart marker; if yours can \
                              restart empty, use strict mode (`Restarts::Strict`)";
@@ -64,6 +69,8 @@ pub(super) struct State {
     masters: Vec<Master>,
     /// Each master's latest membership. Unlike the rest, it outlives connections.
     remembered: Vec<Option<Marker>>,
+    /// Whether a forbidden reading is repeated on the same socket, as it is for external locks.
+    retries_forbidden: bool,
 }
 
 #[derive(Clone, Default)]
@@ -342,6 +349,7 @@ impl State {
             editor,
             masters: vec![Master::default(); config.masters],
             remembered: vec![None; config.masters],
+            retries_forbidden: false,
         }
     }
 
@@ -467,6 +475,7 @@ impl State {
         self.masters[master].retry = match self.machine.view(master).known {
             Known::Away => Some(now.plus(RETRY_AFTER)),
             Known::Spoilt(_) => Some(now.plus(INVALID_RETRY_AFTER)),
+            Known::Unreadable if self.retries_forbidden => Some(now.plus(FORBIDDEN_RETRY_AFTER)),
             _ => None,
         };
     }

@@ -1,0 +1,136 @@
+//! Judges a server without a connection: the caller relays a reading, and stores the result.
+//!
+//! Invariant: the rules are those of a connected handle. This runs its state machine on a copy of the
+//! marker, and the earlier [`Clearance`] stands in for its memory.
+
+use super::State;
+use super::clearance::{FLUSH_KEY, MASTER, disregards_erasures, waive};
+use crate::engine::shared::{Clearance, Sighting};
+use crate::master::restart::snapshot::Snapshot;
+use crate::master::{CAUSE_KEY, Fault, FaultKind, LINEAGE_KEY, QuarantineCause, ServerReport};
+use crate::quorum::{Judgement, MARKER_KEY, MarkerEditor, MarkerState, Moment, RestartPolicy};
+use crate::sys::clock;
+use redis::Value;
+use std::time::Duration;
+
+/// A key, its new value, and its TTL in milliseconds or an empty text.
+type Record = [String; 3];
+
+/// What the caller has read through its own connection.
+pub(crate) struct RelayedReading<'a> {
+    snapshot: Snapshot,
+    cause_record: &'a str,
+    flush_record: Option<&'a str>,
+    began: Moment,
+}
+
+impl<'a> RelayedReading<'a> {
+    /// [`Builder::clearance`](crate::Builder::clearance) lists the replies.
+    pub(crate) fn parse(replies: [Option<&'a str>; 7], began: Moment) -> Result<Self, Fault> {
+        let [info, seconds, micros, marker, lineage, cause, flush_record] = replies;
+        let bytes = |text: Option<&str>| Vec::from(text.unwrap_or_default());
+        let value = |text| Value::BulkString(bytes(text));
+        let time = Value::Array(vec![value(seconds), value(micros)]);
+        let report = ServerReport::parse_all(value(info), time)?;
+        let mut keys = vec![MARKER_KEY.into()];
+        keys.extend((report.has_lineage && lineage.is_some()).then(|| LINEAGE_KEY.into()));
+        let stored = [marker, lineage, None, None].map(bytes);
+        Ok(Self {
+            snapshot: Snapshot::new(report, keys, stored, false),
+            cause_record: cause.unwrap_or_default(),
+            flush_record,
+            began,
+        })
+    }
+
+    /// The maximum TTL that the server records, or did before it lost its marker.
+    pub(crate) fn max_ttl(&self, earlier: Option<&Clearance>) -> Option<Duration> {
+        let remembered = || Some(earlier?.judgement?.marker?.longest_ttl);
+        self.snapshot.max_ttl().or_else(remembered)
+    }
+
+    /// Returns the clearance, and the records on which it depends.
+    pub(crate) fn judge(
+        &self,
+        editor: MarkerEditor,
+        waives: bool,
+        may_write: bool,
+        given: Option<&Clearance>,
+    ) -> (Clearance, Vec<Record>) {
+        let (old, config, now) = (&self.snapshot, editor.config(), clock::now());
+        let (process, marker) = (old.process(), old.observation().marker);
+        let sighting = Sighting {
+            process: Some(process),
+            marker,
+        };
+        let mut clearance = Clearance::new(sighting, given, self.began);
+        let earlier = clearance.judgement;
+        let same = earlier.filter(|it| process.continues(&it.process));
+        if config.policy == RestartPolicy::Strict {
+            let running = same.and(given).map(|it| it.not_before);
+            clearance.not_before = running.unwrap_or(now.plus(config.quarantine()));
+        }
+        let was_cleared = same.is_some_and(|it| it.marker.is_some() && it.from <= now);
+        if waives && was_cleared && disregards_erasures(old) && !old.is_invalid() {
+            clearance.is_waived = marker.is_none();
+            return (clearance, Vec::new());
+        }
+        let is_storable = |(new, _): &(Snapshot, _)| may_write || new.stored == old.stored;
+        let Some((new, mut judgement)) = self.admit(editor, earlier, now).filter(is_storable)
+        else {
+            clearance.handle_fault(Fault::new(FaultKind::NotAdmitted), given, &config, waives);
+            return (clearance, Vec::new());
+        };
+        let mut records = self.changes(&new, judgement.from > now);
+        judgement.erasures = old.erasures();
+        if waives && judgement.from > now {
+            let (span, recorded) = (config.quarantine(), self.flush_record);
+            let (waived, record) = waive(judgement, earlier, &new, recorded, span, self.began);
+            records.extend(record.map(|it| [FLUSH_KEY.into(), it, span.as_millis().to_string()]));
+            (judgement, clearance.is_waived) = (waived, !waived.is_restart);
+        }
+        clearance.judgement = Some(judgement.following(earlier));
+        (clearance, records)
+    }
+
+    /// Runs admission to its end. `None` if the marker is invalid.
+    fn admit(
+        &self,
+        editor: MarkerEditor,
+        earlier: Option<Judgement>,
+        now: Moment,
+    ) -> Option<(Snapshot, Judgement)> {
+        let (mut state, mut old) = (State::new(editor), self.snapshot.clone());
+        let (process, marker) = (old.process(), old.observation().marker);
+        old.cause = marker.and_then(|it| QuarantineCause::from_record(self.cause_record, it));
+        if let Some(earlier) = earlier {
+            let remembered = earlier.marker_to_remember(&process, now).or(earlier.marker);
+            state.remembered[MASTER] = remembered.filter(|it| it.state == MarkerState::Member);
+            // This shows a promotion even if the ACL forbids the record of the lineage.
+            old.may_be_replaced = earlier.marker == marker && !process.continues(&earlier.process);
+        }
+        state.restart(MASTER);
+        let look = state.machine.poll(MASTER, now)?;
+        let first = state.edit(MASTER, look, &old).unwrap_or(old);
+        state.handle_result(MASTER, Ok(first), now);
+        while let Some(order) = state.machine.poll(MASTER, now) {
+            let new = state.edit(MASTER, order, state.snapshot(MASTER)?)?;
+            state.handle_result(MASTER, Ok(new), now);
+        }
+        state.judgement()
+    }
+
+    /// The records of an admission, if it is not the stored one. The marker is the first.
+    fn changes(&self, new: &Snapshot, is_quarantined: bool) -> Vec<Record> {
+        if new.stored == self.snapshot.stored {
+            return Vec::new();
+        }
+        let text = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
+        let cause = (new.cause.zip(new.observation().marker))
+            .filter(|_| is_quarantined)
+            .and_then(|(cause, marker)| Some((CAUSE_KEY.into(), cause.record(marker)?)));
+        let admission = new.keys.iter().map(text).zip(new.stored.iter().map(text));
+        let lasting = |(key, value)| [key, value, String::new()];
+        admission.chain(cause).map(lasting).collect()
+    }
+}
