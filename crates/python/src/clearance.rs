@@ -1,7 +1,11 @@
 //! The library's judgement of the server of a redis-py client.
 
+use crate::error::Failure;
 use crate::hints::with_arguments;
+use crate::settings::With;
 use pyo3::prelude::*;
+use quorumlock::{Builder, Redlock, Restarts};
+use std::time::Duration;
 
 /// `quorumlock::Clearance` documents the methods.
 #[pyclass(frozen)]
@@ -9,6 +13,29 @@ pub(crate) struct Clearance(pub(crate) quorumlock::Clearance);
 
 #[pymethods]
 impl Clearance {
+    /// `Builder::clearance`, with the settings `restarts`, `max_ttl` and `next_max_ttl`.
+    #[staticmethod]
+    fn from_replies(
+        settings: (String, Option<Duration>, Option<Duration>),
+        replies: [Option<String>; 7],
+        age: Duration,
+        may_write: bool,
+        earlier: Option<&Self>,
+    ) -> Result<(Self, Vec<[String; 3]>), Failure> {
+        let (restarts, max_ttl, next_max_ttl) = settings;
+        let replies = replies.each_ref().map(Option::as_deref);
+        let (clearance, records) = Redlock::builder()
+            .restarts(match &*restarts {
+                "strict" => Restarts::Strict,
+                "watchful" => Restarts::Watchful,
+                _ => Restarts::Guarded,
+            })
+            .with(max_ttl, Builder::max_ttl)
+            .with(next_max_ttl, Builder::next_max_ttl)
+            .clearance(replies, age, may_write, earlier.map(|it| &it.0))?;
+        Ok((Self(clearance), records))
+    }
+
     fn quarantine(&self) -> Option<f64> {
         Some(self.0.quarantine()?.as_secs_f64())
     }
@@ -19,6 +46,15 @@ impl Clearance {
 
     fn fault(&self) -> Option<String> {
         self.0.fault().map(with_arguments)
+    }
+
+    /// The name of the fault's `FaultKind`.
+    fn fault_kind(&self) -> Option<String> {
+        Some(format!("{:?}", self.0.fault()?.kind()))
+    }
+
+    fn is_misdirected(&self) -> bool {
+        self.0.is_misdirected()
     }
 
     fn other_max_ttl(&self) -> Option<f64> {

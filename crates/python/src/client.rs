@@ -23,6 +23,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+/// A firewall may have dropped the idle socket. `compat` then reads the server itself.
+const CLEARANCE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The future that connects. Any caller can drive it, so a cancelled or blocked one does not hold up
 /// the others.
 type Connection = Shared<BoxFuture<'static, Connected>>;
@@ -94,7 +97,14 @@ impl Client {
         Operation::new(async move {
             let redlock = redlock.await?;
             let clearance = redlock.clearance(&run_id, lineage.as_deref(), &marker, earlier);
-            Ok(Clearance(clearance.await?))
+            let silence = |_| {
+                Failure::new(
+                    "NoQuorum",
+                    format!("no answer within {CLEARANCE_TIMEOUT:?}"),
+                )
+            };
+            let answer = tokio::time::timeout(CLEARANCE_TIMEOUT, clearance).await;
+            Ok(Clearance(answer.map_err(silence)??))
         })
     }
 

@@ -291,9 +291,6 @@ def test_same_outcomes_as_redis_py(kinds, seeds, tmp_path_factory):
     with servers.redis("--unixsocket", socket, *user) as server:
         for seed in seeds:
             print("seed", seed)
-            compat._mirror._kept.clear()  # An ACL fault may have turned their checks off.
-            for history in compat._server._histories.values():
-                history.latest = None
             outcomes += asyncio.run(compare(seed, kinds, server.port, socket))
     errors = redis.exceptions
     assert outcomes.keys() >= {

@@ -325,7 +325,7 @@ def test_service_that_refuses_info_in_scripts(server, monkeypatch, timeout):
 
 @pytest.mark.parametrize("timeout", [30, None])
 @pytest.mark.parametrize("rules", ["~* +@all -@dangerous", "~app:* +@all"])
-def test_narrow_acl_gives_one_warning_and_no_repeated_denials(server, rules, timeout, caplog):
+def test_narrow_acl_gives_one_warning_and_one_retry_a_minute(server, rules, timeout, caplog):
     def denials_after(cycles):
         for _ in range(cycles):
             with client.lock("app:k", timeout=timeout):
@@ -337,7 +337,7 @@ def test_narrow_acl_gives_one_warning_and_no_repeated_denials(server, rules, tim
         first = denials_after(1)
         assert denials_after(20) == first
         _server.server_of(client).verdict = _server.Verdict()  # As after a minute.
-        assert denials_after(1) == first
+        assert first < denials_after(1) == denials_after(20)
     assert caplog.text.count("would go unnoticed") == 1
 
 
@@ -415,7 +415,7 @@ def test_holder_is_unknown_after_a_restart(server, keeps_data):
             lock.release()
 
 
-def test_taking_a_server_for_new_is_logged_once(server, caplog):
+def test_treating_a_server_as_new_is_logged_once(server, caplog):
     with Redlock(server.url) as redlock:
         for _ in range(2):
             with redlock.lock("k"):

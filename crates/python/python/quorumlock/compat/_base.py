@@ -148,7 +148,7 @@ class BaseLock(_PlainLock):
             limit = None
         if self._redlock:
             return await self._acquire_on_masters(self._redlock._connection, sleep, limit, token)
-        if server and not server.is_untrusted:
+        if server and not (server.is_untrusted and server.verdict.is_current()):
             return await self._acquire_on_server(server, sleep, limit, token)
         options = {} if sleep is None else {"sleep": sleep}
         call = self._replaced.acquire(

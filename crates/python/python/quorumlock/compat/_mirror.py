@@ -80,6 +80,13 @@ def discard(connection: Connection) -> None:
             _live.pop(key, None)
 
 
+def discard_all(address: str) -> None:
+    """New clients resolve the host and read the certificates again."""
+    for key, _ in list(_live.items()):
+        if without_login(key[1]) == address:
+            _live.pop(key, None)
+
+
 def single_for(role: str, client: Any, **settings: Any) -> Connection:
     try:
         options = _options(client)
@@ -115,7 +122,7 @@ def warn_of_fallback(cause: str) -> None:
     log.warning("with %s, locks work as redis-py's: no watchdog and no quarantine", cause)
 
 
-_live = weakref.WeakValueDictionary[object, Redlock]()
+_live = weakref.WeakValueDictionary[tuple[Any, ...], Redlock]()
 # For each role, the client of each database and prefix, from the least recently used.
 _kept: dict[str, dict[object, Redlock]] = {}
 

@@ -15,22 +15,17 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import redis as redis_py
-from redis.exceptions import (
-    LockError,
-    LockNotOwnedError,
-    NoPermissionError,
-    NoScriptError,
-    ResponseError,
-)
+from redis.exceptions import LockError, LockNotOwnedError, NoPermissionError, ResponseError
 
 from .. import _clock, _statement
 from .._connection import Connection
 from .._errors import Error, LockLost
 from .._held import Held
 from .._monitor import Watch, monitor
-from .._native import Acquisition, Guard, Operation
+from .._native import Acquisition, Guard
 from .._request import LockOptions, Request
 from . import _mirror, _script
+from ._judge import Judge
 from ._server import RECHECK_SECONDS, Attempt, Server, Verdict
 
 T = TypeVar("T")
@@ -51,14 +46,12 @@ _QUARANTINE_POLL_SECONDS = 0.1
 _MAX_JUDGEMENTS = 8
 
 
-class _PlainLock:
+class _PlainLock(Judge):
     """The base of `BaseLock`, which sets these attributes."""
 
     # The redis-py class that the subclass replaces.
     _replaced: ClassVar[Any]
     _server: Server | None
-    redis: Any
-    name: Any
     timeout: float | None
     sleep: float
     local: Any
@@ -67,14 +60,7 @@ class _PlainLock:
 
         def do_acquire(self, token: Any) -> Any: ...
 
-    async def _wait(self, operation: Operation[T]) -> T:
-        raise NotImplementedError
-
     async def _finish(self, via: Connection, acquisition: Acquisition[T], request: Request) -> T:
-        raise NotImplementedError
-
-    async def _reply(self, call: Any) -> Any:
-        """Returns the result of a call to redis-py."""
         raise NotImplementedError
 
     async def _pause(self, seconds: float) -> None:
@@ -133,11 +119,6 @@ class _PlainLock:
                 policy,
             )
 
-    async def _info(self, section: str) -> dict[str, object]:
-        with contextlib.suppress(ResponseError):
-            return dict(await self._reply(self.redis.info(section)))
-        return {}
-
     async def _keep_trying(
         self, attempt: Attempt, token: bytes, sleep: float | None, deadline: float | None
     ) -> bool:
@@ -154,7 +135,7 @@ class _PlainLock:
                     has_warned = True
                     _log.warning("waiting for %r: %s", self.name, refusal)
                 await self._pause(min(left, _QUARANTINE_POLL_SECONDS))
-            elif key and may_wait and not has_waited:
+            elif key and may_wait and not (has_waited or attempt.server.is_misdirected):
                 claim, has_waited = await self._claim(attempt, left), True
             elif may_wait and await self._poll(sleep, deadline):
                 has_waited = False
@@ -223,7 +204,7 @@ class _PlainLock:
                 if not verdict.process or verdict.process == await self._process():
                     return True
                 sighting, attempt.claim = verdict.sighting, token
-            verdict = server.verdict = await self._judge(server, sighting)
+            verdict = await self._judge(server, sighting)
             if outcome == _script.DENIED_AND_CHANGED:
                 return False
             if verdict.refusal:
@@ -234,56 +215,23 @@ class _PlainLock:
                 await self._reply(self._replaced.do_release(self, token))
         return False
 
-    async def _process(self) -> str:
-        """Returns the start of a sighting. Some services refuse INFO only in scripts."""
-        info, names = await self._info("default"), "run_id master_replid second_repl_offset"
-        return " ".join(str(info.get(name, "")) for name in names.split())
-
-    async def _judge(self, server: Server, sighting: str) -> Verdict:
-        process = await self._process() if sighting.startswith(_script.HIDDEN) else ""
-        known, history = server.verdict, server.history
-        if known.is_current() and (known.sighting, known.process) == (sighting, process):
-            return known
-        run_id, lineage, offset, marker = sighting.replace(_script.HIDDEN, process, 1).split(" ", 3)
-        seen = run_id, None if offset == "-1" else lineage, marker, history.clearance
-        try:
-            clearance = await self._wait(server.observer(self.redis).client.clearance(*seen))
-            if recorded := clearance.other_max_ttl():
-                history.max_ttl = recorded
-                clearance = await self._wait(server.observer(self.redis).client.clearance(*seen))
-        except Error as error:
-            return server.handle_unwatched(str(error))
-        return server.handle_clearance(sighting, process, clearance)
-
     async def _call_script(
         self, attempt: Attempt, token: bytes, verdict: Verdict
     ) -> tuple[int, str]:
         """Returns the outcome, and the sighting if that has changed."""
         expected = _script.NONE if verdict.refusal else verdict.sighting
-        flags = attempt.flags + ("r" if expected == _script.ANY else "")
+        flags = attempt.flags + ("r" if verdict.is_unwatched else "")
         if attempt.server.mode == "off":
             expected = _script.ANY
         ttl = "" if attempt.milliseconds is None else attempt.milliseconds
         claim = [attempt.claim] if attempt.claim else []
-        reply = await self._evaluate((1, self.name, token, ttl, expected, flags, *claim))
+        arguments = 1, self.name, token, ttl, expected, flags, *claim
+        reply = await self._evaluate(_script.SHA, _script.TEXT, arguments)
         if isinstance(reply, int):
             return reply, ""
         key, sighting = (text if isinstance(text, str) else text.decode() for text in reply[1:])
         attempt.key = bytes.fromhex(key)
         return reply[0], sighting
-
-    async def _evaluate(self, arguments: tuple[Any, ...]) -> Any:
-        try:
-            try:
-                return await self._reply(self.redis.evalsha(_script.SHA, *arguments))
-            except NoScriptError:
-                await self._reply(self.redis.script_load(_script.TEXT))
-            return await self._reply(self.redis.evalsha(_script.SHA, *arguments))
-        except NoPermissionError as error:
-            if "'evalsha'" not in str(error) and "'script" not in str(error):
-                raise
-            # The library's ACL user has only EVAL, which some clients do not prefix.
-            return await self._reply(self.redis.eval(_script.TEXT, *arguments))
 
     async def _start_watchdog(self, attempt: Attempt, token: bytes) -> bool:
         """Returns `False` if the key is gone already."""
@@ -296,15 +244,22 @@ class _PlainLock:
             except LockLost:
                 if self._encode(await self._reply(self.redis.get(self.name)) or "") != token:
                     return False
-                failure = "its key is in another database; give the client `db` instead of SELECT"
-                break
+                failure = (
+                    "the native client does not find its key: the address leads to two servers,"
+                    " or the client has used SELECT instead of `db`"
+                )
+                if not attempt.server.may_reconnect("worker"):
+                    break
             except Error as error:
                 failure = str(error)
         if acquired := await self._run_script(
             Attempt(self, attempt.server, None, "", token), token
         ):
             self.local.held = None
-            _log.warning("%r never expires, as in redis-py; no watchdog: %s", self.name, failure)
+            if not attempt.server.is_untrusted:  # That has its own warning.
+                _log.warning(
+                    "%r never expires, as in redis-py; no watchdog: %s", self.name, failure
+                )
         return acquired
 
     async def _hold(

@@ -1,4 +1,4 @@
-"""The script with which a redis-py client acquires a key, if its server is as it was judged.
+"""The scripts of a redis-py client: one acquires a key if the server is as it was judged.
 
 A *sighting* is `RUN_ID REPLICATION_ID SECOND_REPL_OFFSET MARKER`. The script only compares it,
 atomically with the SET; the library decides what a change means.
@@ -44,7 +44,7 @@ local function change()
   if offset ~= '-1' then read('get', 'quorumlock:lineage') end -- That delays its eviction.
   local marker = (read('get', 'quorumlock:member') or ''):match('^[ -~]*')
   local seen = table.concat({run_id, field(replication, 'master_replid'), offset, marker}, ' ')
-  return seen ~= expected and seen
+  return seen ~= expected and (redis.acl_check_cmd or not flags:find('r')) and seen
 end
 
 local function reply(outcome, tells_key, seen)
@@ -76,3 +76,43 @@ end
 return reply(1, flags:find('k') ~= nil)
 """
 SHA = hashlib.sha1(TEXT.encode(), usedforsecurity=False).hexdigest()
+
+# Reads and writes the records for a judgement, if the marker is still ARGV[1]; or returns {}.
+# To write, further ARGV give each key, its value, and milliseconds or ''. Without them, it returns
+# the replies that `Clearance.from_replies` needs after INFO's.
+# If the server refuses TIME or the marker, it returns the reason as a text.
+RELAY_TEXT = r"""
+local MARKER = 'quorumlock:member'
+
+local function call(...)
+  if redis.acl_check_cmd and select(2, pcall(redis.acl_check_cmd, ...)) == false then
+    return {err = 'the ACL forbids ' .. table.concat({...}, ' ')}
+  end
+  return redis.pcall(...) or ''
+end
+
+local function get(key)
+  local reply = call('get', key)
+  if type(reply) == 'string' then return reply end
+  return reply.err:find('WRONGTYPE') and '\0' or false, reply.err
+end
+
+local marker, refusal = get(MARKER)
+if not marker then return refusal end
+if marker:match('^[ -~]*') ~= ARGV[1] then return {} end
+for i = 2, #ARGV, 3 do
+  local expiry = ARGV[i + 2] ~= '' and {'px', ARGV[i + 2]} or {}
+  refusal = call('set', ARGV[i], ARGV[i + 1], unpack(expiry)).err
+  if refusal and ARGV[i] == MARKER then return refusal end
+end
+if ARGV[2] then return 1 end
+
+local replies = call('time')
+if replies.err then return replies.err end
+for i, name in ipairs({'member', 'lineage', 'cause', 'flushed'}) do
+  local value = get('quorumlock:' .. name)
+  replies[2 + i] = value and value:gsub('[^ -~]', '?')
+end
+return replies
+"""
+RELAY_SHA = hashlib.sha1(RELAY_TEXT.encode(), usedforsecurity=False).hexdigest()

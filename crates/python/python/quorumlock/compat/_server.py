@@ -4,12 +4,11 @@ Invariant: nothing here refers to the client or keeps a native handle, so a clos
 thread and no descriptor.
 """
 
-import math
 import os
 import weakref
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any
+from typing import Any, NamedTuple
 
 from .. import _clock, _settings
 from .._connection import Connection
@@ -21,8 +20,9 @@ from . import _mirror, _script
 # The library's default TTL, which a lock has while the watchdog extends it.
 _WATCHED_TTL = timedelta(seconds=30)
 _MILLISECOND = timedelta(milliseconds=1)
-# How long a verdict lasts, and one that time or a connection may change.
+# How long a verdict lasts, and one that refuses.
 RECHECK_SECONDS, _PROVISIONAL_SECONDS = 60, 1
+OTHER_SERVER, OTHER_DATABASE = "another server", "another database"
 
 
 @dataclass(slots=True)
@@ -53,9 +53,19 @@ class Verdict:
     refusal: str = ""
     pid: int = 0
     due_at: float = 0
+    # Whether the server hides what would show a restart.
+    is_unwatched: bool = False
 
     def is_current(self) -> bool:
         return self.pid == os.getpid() and _clock.monotonic() < self.due_at
+
+
+class Fault(NamedTuple):
+    """Why the observer cannot judge the server."""
+
+    # The name of a `FaultKind` or an exception, or one of the constants above.
+    kind: str
+    text: str
 
 
 @dataclass(slots=True)
@@ -77,12 +87,22 @@ class Server:
         self.mode = _settings.restarts(None)
         current, upcoming = (_settings.duration(name, None) for name in ("max_ttl", "next_max_ttl"))
         self._limits = [limit for limit in (current, upcoming) if limit]
+        self.policy = self.mode, current, upcoming
         self.settings = url, settings, self.mode, self._limits
         self.watched_ms = min([_WATCHED_TTL, *self._limits]) // _MILLISECOND
         self.history = _histories.setdefault(self.address, History())
         self.verdict = Verdict()
         # Whether only redis-py accepts the server's certificate.
         self.is_untrusted = False
+        # Whether the native clients reach another server or database.
+        self.is_misdirected = False
+        # How often they were discarded.
+        self.generation = 0
+        self._was_observed = False
+        # The keys in `history.warnings` of the faults that have not ended.
+        self._faults: set[str] = set()
+        # For each role, the process that its latest reconnect was to reach, and the next time.
+        self._reconnects: dict[str, tuple[str, float]] = {}
         self._observer: weakref.ref[Connection] | None = None
         self._worker: weakref.ref[Connection] | None = None
 
@@ -110,40 +130,80 @@ class Server:
             self._worker = weakref.ref(via)
         return via
 
-    def handle_clearance(self, sighting: str, process: str, clearance: Clearance) -> Verdict:
-        self.history.clearance = clearance
-        left, fault, refusal = clearance.quarantine(), clearance.fault(), ""
-        if left is None or self._never_trusted(fault or ""):
-            return self.handle_unwatched(fault or "INFO does not identify its process")
+    def may_reconnect(self, role: str, run_id: str = "") -> bool:
+        """Allows it once a minute for each server process, since it may not help."""
+        target, due_at = self._reconnects.get(role, ("", 0))
+        if is_due := target != run_id or due_at <= _clock.monotonic():
+            self._reconnects[role] = run_id, _clock.monotonic() + RECHECK_SECONDS
+        return is_due
+
+    def discard_clients(self) -> None:
+        _mirror.discard_all(self.address)
+        self._worker = None
+        self.generation += 1
+
+    def handle_clearance(
+        self, sighting: str, process: str, clearance: Clearance, fault: Fault | None
+    ) -> Verdict:
+        self.history.clearance, self.is_untrusted = clearance, False
+        self.is_misdirected = fault is not None and fault.kind in (OTHER_SERVER, OTHER_DATABASE)
+        if fault:
+            message = "%s is checked for restarts only by acquisitions; its native client fails: %s"
+            self._report(fault, message)
+        else:
+            self._handle_recovery()
+        left, refusal = clearance.quarantine(), ""
         if left:
             refusal = (
                 f"{self.address} may have lost locks, as in a restart or failover,"
                 f" and is quarantined for another {left:.1f} s"
-            ) + (f"; its restart marker could not be checked: {fault}" if fault else "")
+            ) + (f"; its native client fails: {fault.text}" if fault else "")
         elif clearance.is_waived():
             self.warn_once(
                 "%s has lost its restart marker, as in a flush or an eviction, and may have lost"
                 " locks too; they are granted all the same, unless QUORUMLOCK_RESTARTS is watchful"
             )
-        span = min(left or math.inf, _PROVISIONAL_SECONDS) if left or fault else RECHECK_SECONDS
+        span = min(left, _PROVISIONAL_SECONDS) if left else RECHECK_SECONDS
         return Verdict(sighting, process, refusal, os.getpid(), _clock.monotonic() + span)
 
-    def handle_unwatched(self, cause: str) -> Verdict:
-        if self._never_trusted(cause):
-            self.is_untrusted = True
-            _mirror.warn_of_fallback("a certificate that only redis-py accepts")
-        else:
-            self.warn_once("a restart of %s would go unnoticed, without a quarantine: %s", cause)
-        return Verdict(_script.ANY, pid=os.getpid(), due_at=_clock.monotonic() + RECHECK_SECONDS)
+    def handle_unwatched(self, sighting: str, cause: str) -> Verdict:
+        """The script notices when the ACL allows more, unless asking would cause an error."""
+        self.is_untrusted = self.is_misdirected = False
+        message = "a restart of %s would go unnoticed, without a quarantine: %s"
+        self._report(Fault("unwatched", cause), message)
+        return _unwatched(_script.ANY if sighting.startswith(_script.HIDDEN) else sighting)
 
-    def _never_trusted(self, cause: str) -> bool:
+    def never_trusted(self, fault: Fault) -> bool:
         """A later failure, as while certificates rotate, must not end the quarantines."""
-        return "certificate" in cause and (self.is_untrusted or not self.verdict.pid)
+        return fault.kind == "Untrusted" and not self._was_observed
 
-    def warn_once(self, message: str, *details: str) -> None:
-        if message not in self.history.warnings:
-            self.history.warnings.add(message)
+    def handle_untrusted(self) -> Verdict:
+        self.is_untrusted = True
+        self._faults.add("Untrusted")
+        self.discard_clients()
+        _mirror.warn_of_fallback("a certificate that only redis-py accepts")
+        return _unwatched(_script.ANY)
+
+    def _report(self, fault: Fault, message: str) -> None:
+        self._faults.add(fault.kind)
+        self.warn_once(message, fault.text, key=fault.kind)
+
+    def _handle_recovery(self) -> None:
+        ended, self._faults, self._was_observed = self._faults, set(), True
+        if ended:
+            self.history.warnings -= ended
+            self.history.policy_due_at = 0
+            log.info("%s is watched for restarts again", self.address)
+
+    def warn_once(self, message: str, *details: str, key: str = "") -> None:
+        if (key or message) not in self.history.warnings:
+            self.history.warnings.add(key or message)
             log.warning(message, self.address, *details)
+
+
+def _unwatched(sighting: str) -> Verdict:
+    due_at = _clock.monotonic() + RECHECK_SECONDS
+    return Verdict(sighting, pid=os.getpid(), due_at=due_at, is_unwatched=True)
 
 
 _histories: dict[str, History] = {}

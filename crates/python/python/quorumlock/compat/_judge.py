@@ -1,0 +1,168 @@
+"""Obtains the library's judgement of the server of a plain redis-py client.
+
+The observer reads the server itself. If it cannot, or finds another, the redis-py client relays
+the reads and writes.
+
+Invariant: no fault outlasts the verdict that it led to, so each is examined again after a minute.
+"""
+
+import contextlib
+import itertools
+from datetime import timedelta
+from typing import Any, TypeVar
+
+from redis.exceptions import NoPermissionError, NoScriptError, ResponseError
+
+from .. import _clock
+from .._errors import Error
+from .._native import Clearance, Operation
+from . import _script
+from ._server import OTHER_DATABASE, OTHER_SERVER, Fault, Server, Verdict
+
+T = TypeVar("T")
+
+# The faults that may last for as long as the observer keeps its socket and its certificates.
+_NEED_NEW_CLIENT = (OTHER_SERVER, "Untrusted", "Auth")
+_NO_INFO = "INFO is forbidden, or does not identify its process"
+
+
+class _UnreadableError(Exception):
+    """Says what the server hides from the redis-py client too."""
+
+
+class Judge:
+    """The base of `_PlainLock`."""
+
+    redis: Any
+    name: Any
+
+    async def _wait(self, operation: Operation[T]) -> T:
+        raise NotImplementedError
+
+    async def _reply(self, call: Any) -> Any:
+        """Returns the result of a call to redis-py."""
+        raise NotImplementedError
+
+    async def _judge(self, server: Server, sighting: str) -> Verdict:
+        """Returns an empty verdict if the caller must look again."""
+        process = await self._process() if sighting.startswith(_script.HIDDEN) else ""
+        known = server.verdict
+        if known.is_current() and (known.sighting, known.process) == (sighting, process):
+            return known
+        if verdict := await self._new_verdict(server, sighting, process):
+            server.verdict = verdict
+        return verdict or Verdict()
+
+    async def _new_verdict(self, server: Server, sighting: str, process: str) -> Verdict | None:
+        seen = sighting.replace(_script.HIDDEN, process, 1).split(" ", 3)
+        generation = server.generation
+        observed, fault = await self._observe(server, *seen)
+        if observed and not fault and observed.quarantine() is not None:
+            return server.handle_clearance(sighting, process, observed, None)
+        if fault and server.never_trusted(fault):
+            return server.handle_untrusted()
+        try:
+            relayed = await self._relay(server, " ".join(seen[:3]), seen[3])
+        except _UnreadableError as cause:
+            server.history.clearance = observed or server.history.clearance
+            return server.handle_unwatched(sighting, str(cause))
+        if relayed is None or generation != server.generation:
+            return None
+        verdict = server.handle_clearance(sighting, process, relayed, fault)
+        # Only now, when the server has its marker: a new observer could treat an empty one as new.
+        if fault and fault.kind in _NEED_NEW_CLIENT and server.may_reconnect("observer", seen[0]):
+            server.discard_clients()
+            return None
+        return verdict
+
+    async def _observe(
+        self, server: Server, run_id: str, lineage: str, offset: str, marker: str
+    ) -> tuple[Clearance | None, Fault | None]:
+        history = server.history
+        seen = run_id, None if offset == "-1" else lineage, marker, history.clearance
+        try:
+            clearance = await self._wait(server.observer(self.redis).client.clearance(*seen))
+            if recorded := clearance.other_max_ttl():
+                history.max_ttl = recorded
+                clearance = await self._wait(server.observer(self.redis).client.clearance(*seen))
+        except (Error, OSError) as error:
+            return None, Fault(type(error).__name__, str(error))
+        if not (kind := clearance.fault_kind()):
+            history.clearance = clearance
+        if clearance.is_misdirected():
+            place = OTHER_SERVER if kind else OTHER_DATABASE
+            return clearance, Fault(place, f"it has reached {place} than the redis-py client")
+        return clearance, Fault(kind, clearance.fault() or "") if kind else None
+
+    async def _relay(self, server: Server, process: str, marker: str) -> Clearance | None:
+        """Returns `None` if the server no longer has this process and this marker."""
+        earlier, began = server.history.clearance, _clock.monotonic()
+        if process.startswith(" "):
+            raise _UnreadableError(_NO_INFO)
+        if not (info := await self._info("all")):  # An ACL can allow single sections.
+            info = await self._info("server") | await self._info("replication")
+        if _identity(info) != process or not (stored := await self._call_relay(marker)):
+            return None
+        if not isinstance(stored, list):
+            raise _UnreadableError(_text(stored))
+        replies = [_unparse(info), *map(_text, stored)]
+
+        def judge(*, may_write: bool) -> tuple[Clearance, list[list[str]]]:
+            age = timedelta(seconds=max(0, _clock.monotonic() - began))
+            try:
+                return Clearance.from_replies(server.policy, replies, age, may_write, earlier)
+            except ValueError:
+                raise _UnreadableError(_NO_INFO) from None
+
+        clearance, records = judge(may_write=True)
+        if records and (reply := await self._call_relay(marker, *itertools.chain(*records))) != 1:
+            return judge(may_write=False)[0] if reply else None
+        return clearance
+
+    async def _call_relay(self, *arguments: str) -> Any:
+        # The lock's key leads a proxy to the right server.
+        return await self._evaluate(
+            _script.RELAY_SHA, _script.RELAY_TEXT, (1, self.name, *arguments)
+        )
+
+    async def _process(self) -> str:
+        """Some services refuse INFO only in scripts."""
+        return _identity(await self._info("default"))
+
+    async def _info(self, section: str) -> dict[str, object]:
+        with contextlib.suppress(ResponseError):
+            return dict(await self._reply(self.redis.info(section)))
+        return {}
+
+    async def _evaluate(self, sha: str, text: str, arguments: tuple[Any, ...]) -> Any:
+        try:
+            try:
+                return await self._reply(self.redis.evalsha(sha, *arguments))
+            except NoScriptError:
+                await self._reply(self.redis.script_load(text))
+            return await self._reply(self.redis.evalsha(sha, *arguments))
+        except NoPermissionError as error:
+            if "'evalsha'" not in str(error) and "'script" not in str(error):
+                raise
+            # The library's ACL user has only EVAL, which some clients do not prefix.
+            return await self._reply(self.redis.eval(text, *arguments))
+
+
+def _identity(info: dict[str, object]) -> str:
+    """Returns the start of a sighting."""
+    names = "run_id", "master_replid", "second_repl_offset"
+    return " ".join(str(info.get(name, "")) for name in names)
+
+
+def _unparse(info: dict[str, object]) -> str:
+    """Restores the reply to INFO, which redis-py has parsed."""
+    lines = []
+    for name, value in info.items():
+        if isinstance(value, dict):
+            value = ",".join(f"{key}={item}" for key, item in value.items())
+        lines.append(f"{name}:{value}")
+    return "\n".join(lines)
+
+
+def _text(reply: str | bytes | None) -> str | None:
+    return reply.decode(errors="replace") if isinstance(reply, bytes) else reply
