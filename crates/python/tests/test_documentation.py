@@ -11,6 +11,7 @@ import demo
 import servers
 
 PAGE = (Path(__file__).parents[3] / "docs/python.md").read_text()
+README = (Path(__file__).parents[3] / "README.md").read_text()
 QUIET = "import logging; logging.disable()"
 
 
@@ -33,4 +34,5 @@ def test_celery_charges_as_documented(pool):
     assert result.returncode == 0, result.stdout
     assert "1 (StaleFence)" in result.stdout
     for fault, charges in demo.EXPECTED.items():
-        assert "| {} | {} | {} | {} |".format(fault, *charges) in PAGE
+        row = "then resumes" if fault == "paused worker" else "shutting down"
+        assert " | ".join([row, *({1: "once", 2: "twice"}[count] for count in charges)]) in README

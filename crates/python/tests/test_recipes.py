@@ -74,6 +74,25 @@ def test_recipe_serves_more_requests_than_there_are_threads(redlock):
     assert redlock.stats().acquired == REQUESTS
 
 
+def test_bounded_recipe_limits_its_threads(memory):
+    inside, may_end = [], threading.Event()
+    names = dict(asyncio=asyncio, app=FastAPI(), redlock=memory)
+    names["charge"] = lambda account: inside.append(account) or may_end.wait()
+    exec(snippet("asyncio.Semaphore"), names)
+
+    async def main():
+        requests = asyncio.gather(*(post(names["app"], f"/accounts/{n}") for n in range(600)))
+        try:
+            await asyncio.to_thread(servers.wait_until, lambda: len(inside) >= 40)
+            await memory.lock("behind all of them").run_in_thread(int)
+            assert len(inside) == 40
+        finally:
+            may_end.set()
+        return await requests
+
+    assert asyncio.run(main()) == [200] * 600
+
+
 def test_recipe_reports_a_loss_and_an_outage_in_the_response(memory):
     app = recipe(memory, lambda account: memory.steal(f"account:{account}"))
     assert asyncio.run(post(app, "/accounts/7")) == 500
@@ -192,6 +211,67 @@ def test_django_commits_under_the_lock_or_refuses(program, database, charges):
             transaction.atomic(view)("as with ATOMIC_REQUESTS")
     """).finish()
     assert charges() == 1
+
+
+def test_async_django_view_returns_its_pooled_connection(program, database, charges):
+    program(f"""
+        import django.conf, django.core.asgi, django.urls, psycopg
+        from asgiref.sync import sync_to_async
+        from django.db import connection, transaction
+        from django.http import HttpResponse
+        options = psycopg.conninfo.conninfo_to_dict({database!r})
+        options["pool"] = dict(min_size=4, max_size=4, timeout=20)
+        default = dict(ENGINE="django.db.backends.postgresql", NAME="postgres", OPTIONS=options)
+        django.conf.settings.configure(DATABASES=dict(default=default), ROOT_URLCONF="__main__")
+        app = django.core.asgi.get_asgi_application()
+        began, may_end, views = threading.Event(), threading.Event(), []
+
+        @transaction.atomic(durable=True)
+        def charge(payment):
+            connection.cursor().execute({CHARGE_ONCE!r}.format(payment))
+            began.set()
+            may_end.wait()
+
+        exec("async def recipe(payment): " + {snippet("sync_to_async")!r})
+
+        async def view(request, payment):
+            views.append(asyncio.current_task())
+            await recipe(payment)
+            return HttpResponse()
+
+        urlpatterns = [django.urls.path("<payment>", view)]
+
+        async def post(payment, received=None):
+            scope = dict(type="http", method="POST", path="/" + payment, headers=[])
+            received, sent = received or asyncio.Queue(), asyncio.Queue()
+            received.put_nowait(dict(type="http.request"))
+            await app(scope, received.get, sent.put)
+            return None if sent.empty() else sent.get_nowait()["status"]
+
+        async def disconnect_and_retry(payment):
+            began.clear(), may_end.clear()
+            first = asyncio.create_task(post(payment, received := asyncio.Queue()))
+            await asyncio.to_thread(began.wait, 30)
+            received.put_nowait(dict(type="http.disconnect"))
+            while not (views[-1].cancelling() or views[-1].done()):
+                await asyncio.sleep(0)
+            retry = asyncio.create_task(post(payment))
+            state = (await asyncio.to_thread(redlock.status, payment)).state
+            may_end.set()
+            assert (state, await first, await retry) == ("held", None, 200)
+
+        async def main():
+            may_end.set()
+            statuses = await asyncio.gather(*(post(key + str(n % 8)) for n in range(24)))
+            assert set(statuses) == {{200}}, statuses
+            for number in range(8, 13):
+                await disconnect_and_retry(key + str(number))
+
+        asyncio.run(main())
+        assert connection.pool.get_stats()["pool_available"] == 4
+        connection.close_pool()
+    """).finish()
+    assert charges() == 13
 
 
 def test_celery_task_commits_under_the_lock(program, database, charges):

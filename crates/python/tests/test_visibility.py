@@ -123,7 +123,7 @@ def test_statistics_count_losses(memory):
 def test_hints_name_settings_as_arguments(key, logged):
     with servers.masters(1) as (master,):
         with Redlock(master.url) as first, first.lock(key):
-            logged("for new", 'restarts="strict"')
+            logged("none has a restart marker", 'restarts="strict"')
         with redis.Redis.from_url(master.url) as client:
             client.set("quorumlock:member", "member an-earlier-process 0 60000")
         with Redlock(master.url) as later, pytest.raises(quorumlock.NoQuorum) as raised:

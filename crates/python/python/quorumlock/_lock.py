@@ -75,7 +75,10 @@ class Lock(Generic[Fence]):
         """Waits for the lock without a thread, then calls `function` under it on a new thread.
 
         That thread releases the lock, so a cancellation ends only the wait for its result. The
-        function gets its lock from `quorumlock.current()`.
+        function gets its lock from `quorumlock.current()`. Nothing limits the number of threads.
+
+        Do not use it with Django's ORM, where each new thread would leak a database connection.
+        There, write `await sync_to_async(redlock.lock(name)(function))()`.
         """
         acquisition = self._connection.client.acquire(self._request)
         try:
