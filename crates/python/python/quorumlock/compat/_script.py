@@ -86,7 +86,7 @@ local MARKER = 'quorumlock:member'
 
 local function call(...)
   if redis.acl_check_cmd and select(2, pcall(redis.acl_check_cmd, ...)) == false then
-    return {err = 'the ACL forbids ' .. table.concat({...}, ' ')}
+    return {err = 'the ACL forbids it'}
   end
   return redis.pcall(...) or ''
 end
@@ -98,7 +98,7 @@ local function get(key)
 end
 
 local marker, refusal = get(MARKER)
-if not marker then return refusal end
+if not marker then return 'cannot read ' .. MARKER .. ': ' .. refusal end
 if marker:match('^[ -~]*') ~= ARGV[1] then return {} end
 for i = 2, #ARGV, 3 do
   local expiry = ARGV[i + 2] ~= '' and {'px', ARGV[i + 2]} or {}
@@ -108,7 +108,7 @@ end
 if ARGV[2] then return 1 end
 
 local replies = call('time')
-if replies.err then return replies.err end
+if replies.err then return 'cannot read its time: ' .. replies.err end
 for i, name in ipairs({'member', 'lineage', 'cause', 'flushed'}) do
   local value = get('quorumlock:' .. name)
   replies[2 + i] = value and value:gsub('[^ -~]', '?')
