@@ -2,9 +2,10 @@
 
 use super::super::Script;
 use super::super::commands::queue;
+use super::process::server_time;
 use super::store::Store;
 use super::{Memory, Mode, Next, wire};
-use crate::quorum::{RESERVED_PREFIX, RunId};
+use crate::quorum::{RESERVED_PREFIX, RunId, ServerTime};
 use std::sync::Arc;
 
 /// A master's data at some moment.
@@ -107,6 +108,11 @@ impl Memory {
         let store = &mut self.lock().store;
         store.advance((self.clock)());
         Some((store.get(key).ok()??.to_vec(), store.ms_left(key)))
+    }
+
+    /// The time by which its readers expire.
+    pub(crate) fn server_time(&self) -> ServerTime {
+        server_time((self.clock)())
     }
 
     /// The strings under all keys that are not reserved.

@@ -104,8 +104,11 @@ fn strays(world: &World<'_>, history: &History) -> Vec<Stray> {
     for (master, server) in world.masters() {
         for (key, value) in server.locks() {
             let text = String::from_utf8_lossy(&value);
-            let tokens = Readers::parse(&value)
-                .map_or(vec![&*text], |readers| readers.tokens().copied().collect());
+            let tokens = Readers::parse(&value).map_or(vec![&*text], |mut readers| {
+                // An expired reader blocks nobody, but stays in the text until the next write.
+                readers.expire(server.server_time());
+                readers.tokens().copied().collect()
+            });
             strays.extend(
                 tokens
                     .into_iter()
