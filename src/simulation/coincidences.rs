@@ -718,3 +718,37 @@ fn a_silent_socket_is_replaced_promptly_after_a_pause() {
         ..plan(clients, faults)
     });
 }
+
+/// A restore begins 5 ms before its caller's deadline, and the replicas need 4 ms.
+#[test]
+fn the_end_of_a_wait_blames_no_healthy_replica() {
+    let waiting = |job, tasks, wait, hold| Client {
+        tasks,
+        wait,
+        ..client(job, hold, 500)
+    };
+    let clients = vec![
+        Client {
+            aligned: true,
+            ..waiting(Fenced, 1, 3000, 200)
+        },
+        waiting(Periodic, 6, 3000, 200),
+        waiting(Fenced, 3, 300, 9000),
+    ];
+    let faults = vec![
+        Fault(Hang(1), 1432, FOREVER),
+        Fault(Hang(3), 4235, 9543),
+        Fault(Failover(4, 100), 824, 1124),
+    ];
+    passes(&Plan {
+        seed: 730002163,
+        group: Some(Replicated {
+            topology: Topology::Sentinel,
+            replicas: 2,
+            confirms: true,
+            lists_links: true,
+        }),
+        duration: 20000,
+        ..plan(clients, faults)
+    });
+}

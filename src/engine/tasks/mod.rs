@@ -91,11 +91,10 @@ impl Tasks {
         let mut restore = Box::pin(async move {
             let (engine, request) = (&tasks.engine, &acquire.request);
             let left = now.until(request.end());
-            let timeout = engine
-                .quorum_config
-                .timeout_for(request.lease.ttl())
-                .min(left);
-            let restored = tasks.restorer.restore_counters(&request.keys, timeout);
+            let timeout = engine.quorum_config.timeout_for(request.lease.ttl());
+            let restored = tasks
+                .restorer
+                .restore_counters(&request.keys, timeout, left);
             let counters = restored.await;
             engine.begin_attempt(acquire, counters);
         });

@@ -55,7 +55,9 @@ impl Restorer {
         }
     }
 
-    /// Restores the counters of `keys` on as many masters as possible within `timeout`.
+    /// Restores the counters of `keys` on as many masters as possible within `timeout`, or within
+    /// what is `left` of the caller's wait. Requests get the whole `timeout`, since it also says when
+    /// replicas or a socket have failed.
     ///
     /// # Cancel safety
     /// A dropped future may have raised counters, which is harmless.
@@ -63,21 +65,29 @@ impl Restorer {
         self: &Rc<Self>,
         keys: &Keys,
         timeout: Duration,
+        left: Duration,
     ) -> Counters {
+        let limit = timeout.min(left);
         self.repairs.enable();
-        let counters = self.restore_with(keys, timeout, GRACE).await;
+        let counters = self.restore_with(keys, timeout, limit, GRACE).await;
         // Otherwise a master that is always slower than the others would never be restored.
         let usable = self.engine.links().usable(clock::now());
         if !usable.without(counters.intact).is_empty() {
             let (restorer, keys) = (Rc::clone(self), keys.clone());
             self.engine.spawn(async move |_| {
-                restorer.restore_with(&keys, timeout, timeout).await;
+                restorer.restore_with(&keys, timeout, limit, limit).await;
             });
         }
         counters
     }
 
-    async fn restore_with(&self, keys: &Keys, timeout: Duration, grace: Duration) -> Counters {
+    async fn restore_with(
+        &self,
+        keys: &Keys,
+        timeout: Duration,
+        limit: Duration,
+        grace: Duration,
+    ) -> Counters {
         let (now, voters) = (clock::now(), self.engine.voters());
         let readmission = |master| self.admission.readmission(master);
         let admissions = (0..self.engine.quorum_config.masters)
@@ -87,7 +97,8 @@ impl Restorer {
             restorer: self,
             keys,
             admissions,
-            deadline: now.plus(timeout),
+            deadline: now.plus(limit),
+            limit,
             timeout,
             grace,
         };
@@ -135,6 +146,9 @@ struct Run<'a> {
     /// The admission of each master that may have lost its counters.
     admissions: Vec<Option<Arc<str>>>,
     deadline: Moment,
+    /// The time from the start to the `deadline`.
+    limit: Duration,
+    /// The timeout of each request.
     timeout: Duration,
     grace: Duration,
 }
@@ -215,7 +229,7 @@ impl Run<'_> {
             if let Some(plan) = readings.plan() {
                 // After a loss, the highest surviving counter is worth a longer wait.
                 let wait = match plan.may_repeat || plan.jumps {
-                    true => self.timeout / 2,
+                    true => self.limit / 2,
                     false => self.grace,
                 };
                 deadline = deadline.min(clock::now().plus(wait));
