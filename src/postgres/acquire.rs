@@ -4,7 +4,9 @@ mod attempt;
 
 use super::fault::{is_permanent, with_timeout};
 use super::guard::Guard;
-use super::key::{Key, LABEL_PREFIX, ServerKey};
+use super::key::{Key, LABEL_PREFIX, LockId, ServerKey};
+use super::locked;
+use super::places::{Place, Successor};
 use super::pool::Pool;
 use super::session::RESPONSE_TIMEOUT;
 use crate::answer::Answer;
@@ -14,9 +16,10 @@ use crate::master::{Fault, FaultKind, Keys};
 use crate::quorum::{AcquireOutcome, BadInput, Drift, Lease, Moment, Retry};
 use crate::sys::{clock, random};
 use crate::telemetry::{AcquireTrace, Votes, long_wait};
+use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -30,6 +33,11 @@ const CONNECT_MARGIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: [Duration; 2] = [Duration::from_millis(25), Duration::from_secs(1)];
 /// Time past the deadline for the last response and for identifying the holder.
 const GRACE: Duration = Duration::from_millis(250);
+/// How long a reader waits beside its handle's read lock before a warning.
+const NESTED_READ_PATIENCE: Duration = Duration::from_secs(5);
+/// Why the server denies a read lock to a handle that has one. Only the first lock's session could pass the writer.
+const NESTED_READ: &str = "this reader is behind a writer, which waits for a read lock of this handle; \
+    if the caller holds that lock, reuse its guard instead of locking again";
 
 /// The options of a [`Lock`](super::Lock).
 #[derive(Clone, Debug)]
@@ -102,6 +110,8 @@ struct Acquisition<'a> {
     warned: bool,
     /// The time for the warning about any other long wait has passed.
     is_long: bool,
+    /// The waiter for which the latest attempt left the server's queue.
+    successor: Mutex<Option<Successor>>,
 }
 
 impl<'a> Acquisition<'a> {
@@ -123,6 +133,7 @@ impl<'a> Acquisition<'a> {
             is_waiting: false,
             warned: false,
             is_long: false,
+            successor: Mutex::default(),
         })
     }
 
@@ -142,7 +153,13 @@ impl<'a> Acquisition<'a> {
             return Err(error);
         }
         if !ends_the_wait(&answer) {
-            answer = match self.wait(answer).await {
+            let warning = warn_of_nested_read(self.request, self.key.id, answer.clone());
+            let result = tokio::select! {
+                biased;
+                result = self.wait(answer) => result,
+                never = warning => match never {},
+            };
+            answer = match result {
                 Ok(guard) => return Ok(guard),
                 Err(answer) => answer,
             };
@@ -161,12 +178,13 @@ impl<'a> Acquisition<'a> {
         let (pool, refused_at) = (self.pool, clock::now());
         self.is_waiting = true;
         self.report(&last).await;
-        let mut place = pool.queues.join(self.key.id);
-        let is_head = timeout(self.time_left(), place.advance()).await.is_ok();
-        if let Some((_, newer)) = place.inherited().filter(|(at, _)| *at > refused_at) {
+        let mut entry = pool.queues.join(self.key.id);
+        let is_head = timeout(self.time_left(), entry.advance()).await.is_ok();
+        if let Some((_, newer)) = entry.inherited().filter(|(at, _)| *at > refused_at) {
             last = newer;
         }
-        let (mut next_permit, mut retries) = (pin!(pool.limit.waiter_permit()), 0);
+        let places = &pool.limit.places;
+        let (mut next_place, mut retries) = (pin!(places.take(self.began, false)), 0);
         while is_head && !self.time_left().is_zero() {
             if !matches!(last, Answer::Denied) {
                 let backoff = Retry::default().pause(retries, random::draw());
@@ -174,14 +192,14 @@ impl<'a> Acquisition<'a> {
                 retries += 1;
             }
             let pause = (self.waited() / 4).clamp(POLL_INTERVAL[0], POLL_INTERVAL[1]);
-            let permit = timeout(pause.min(self.time_left()), &mut next_permit).await;
-            if permit.is_ok() {
-                next_permit.set(pool.limit.waiter_permit());
+            let place = timeout(pause.min(self.time_left()), &mut next_place).await;
+            if place.is_ok() {
+                next_place.set(places.take(self.began, true));
             }
             let had_time = self.time_left() >= GRACE;
-            match self.attempt(permit.is_ok()).await {
+            match self.attempt(place.is_ok()).await {
                 Ok(guard) => {
-                    place.publish((clock::now(), Answer::Denied));
+                    entry.publish((clock::now(), Answer::Denied));
                     return Ok(guard);
                 }
                 Err(answer) if ends_the_wait(&answer) => return Err(answer),
@@ -195,17 +213,29 @@ impl<'a> Acquisition<'a> {
                             Answer::Granted | Answer::Unanswered => false,
                         } => {}
                 Err(answer @ (Answer::Denied | Answer::Failed(_))) => {
-                    place.publish((clock::now(), answer.clone()));
+                    entry.publish((clock::now(), answer.clone()));
                     last = answer;
                 }
                 Err(answer) => last = answer,
             }
-            drop(permit);
+            if let Ok(place) = place {
+                self.pass_on(place).await;
+            }
             if !self.time_left().is_zero() {
                 self.report(&last).await;
             }
         }
         Err(last)
+    }
+
+    /// Frees a place, or gives it to the successor once our statement has been cancelled.
+    async fn pass_on(&self, place: Place) {
+        let Some(successor) = locked(&self.successor).take() else {
+            return;
+        };
+        let cancelled = self.pool.cleaned_up(self.key.id);
+        timeout(self.time_left(), cancelled).await.unwrap_or(());
+        drop(successor.send(place));
     }
 
     /// Tries without waiting. Simultaneous requests for a lock take turns and share the answers, since
@@ -342,6 +372,9 @@ impl<'a> Acquisition<'a> {
         if self.is_own() {
             error = error.by_this_handle();
         }
+        if self.request.shared && self.pool.reads(self.key.id) {
+            error = error.with_notes(&[NESTED_READ]);
+        }
         let holders = async { Ok(self.pool.recent_holders(self.key.id).await) };
         let holders = self.query(holders).await.unwrap_or_default();
         let Some(holder) = holders.first() else {
@@ -416,6 +449,24 @@ impl<'a> Acquisition<'a> {
 
     fn waited(&self) -> Duration {
         clock::now().since(self.began)
+    }
+}
+
+/// Runs beside a wait, which may be in the local queue or in a long statement when the warning is due.
+async fn warn_of_nested_read(request: &Request, id: LockId, first: Answer) -> Infallible {
+    let pool = &request.pool;
+    if !(cfg!(feature = "tracing") && request.shared) {
+        return pending().await;
+    }
+    loop {
+        sleep(NESTED_READ_PATIENCE).await;
+        let published = pool.queues.join(id).inherited();
+        let latest = published.as_ref().map_or(&first, |(_, answer)| answer);
+        if matches!(latest, Answer::Denied) && pool.reads(id) {
+            #[cfg(feature = "tracing")]
+            tracing::warn!(target: "quorumlock", "still waiting for \"{}\": {NESTED_READ}", request.key);
+            return pending().await;
+        }
     }
 }
 

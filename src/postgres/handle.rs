@@ -5,6 +5,7 @@ use super::key::Key;
 use super::libpq::config::Settings;
 use super::libpq::connect::Connector;
 use super::libpq::transport::{Handshake, Socket};
+use super::libpq::worker::Worker;
 use super::pool::Pool;
 use super::quarantine::Quarantine;
 use super::request::Lock;
@@ -135,6 +136,8 @@ impl Builder {
     }
 
     /// Sets the timeout for connecting; by default the URL's `connect_timeout`, or 5 s.
+    ///
+    /// The time that this process spends on computing logins does not count.
     pub fn connect_timeout(mut self, at_most: Duration) -> Self {
         self.connect_timeout = Some(at_most);
         self
@@ -167,8 +170,8 @@ impl Builder {
     /// wait ends first. Looking up a holder can take one more connection.
     ///
     /// The default is four fifths of the server's `max_connections`, which a request exceeds rather
-    /// than fail. Any limit gives way if no connection comes free for 15 s, so that nested locks
-    /// cannot deadlock.
+    /// than fail, and which grows by up to two if no connection comes free for a second. Any limit
+    /// gives way after 15 s of that, so that nested locks cannot deadlock.
     pub fn connection_limit(mut self, connections: usize) -> Self {
         self.connection_limit = Some(connections);
         self
@@ -229,7 +232,8 @@ impl Builder {
             config: settings.config,
             passfile: settings.passfile,
             credentials: None,
-            tls,
+            tls: tls.into(),
+            worker: Worker::default(),
             quarantine: Quarantine::default(),
         };
         if let Some(limit) = self.connect_timeout {

@@ -5,14 +5,22 @@
 //! 2. The queue cannot stand still for ever. The holders may all be in it, waiting for nested locks.
 
 use super::locked;
+use super::places::Places;
 use crate::sys::process;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 
 /// Longer than most requests hold a lock, and shorter than the usual 30 s timeout of their callers.
 const STANDSTILL: Duration = Duration::from_secs(15);
+
+/// The standstill after which a default limit lends slots.
+const LEND_AFTER: Duration = Duration::from_secs(1);
+/// The same while there are waiters, which get the time to hand over theirs.
+const LEND_AFTER_WAITERS: Duration = Duration::from_secs(3);
+/// Enough to finish any burst of nested pairs, and few enough to leave the application its connections.
+const MAX_LOAN: usize = 2;
 
 /// After a standstill, one slot in this many goes to the oldest request. It must exceed the depth of
 /// nesting, or outer locks begin faster than they finish.
@@ -20,8 +28,8 @@ const OLDEST_EVERY: usize = 4;
 
 pub(super) struct Limit {
     state: Mutex<State>,
-    /// Permits to wait on the server, for half of the limit.
-    waiters: Semaphore,
+    /// Half of the limit may wait on the server.
+    pub(super) places: Places,
     process: u32,
 }
 
@@ -31,11 +39,14 @@ struct State {
     /// Slots that standstills have added. They last until usage falls below the limit.
     added: usize,
     used: usize,
-    waiter_permits: usize,
+    /// How far a short standstill may raise the limit.
+    loan: usize,
     queue: BTreeMap<u64, oneshot::Sender<()>>,
     next_ticket: u64,
     /// The time since a request last got a slot that was free.
     still_for: Duration,
+    /// The part of that time in which requests were queued.
+    queued_for: Duration,
     /// How many of the newest requests were served since the oldest was.
     overtakers: usize,
 }
@@ -50,21 +61,27 @@ impl Limit {
     pub(super) fn new(sessions: usize) -> Arc<Self> {
         let limit = Self {
             state: Mutex::default(),
-            waiters: Semaphore::new(0),
+            places: Places::default(),
             process: process::id(),
         };
-        limit.set(sessions);
+        limit.set(sessions, 0);
         Arc::new(limit)
     }
 
-    pub(super) fn set(&self, sessions: usize) {
+    /// Takes four fifths of the connections that the server allows, and lends up to half of the rest.
+    pub(super) fn set_default(&self, allowed: usize) {
+        let sessions = (allowed * 4 / 5).max(1);
+        self.set(
+            sessions,
+            allowed.saturating_sub(sessions).div_ceil(2).min(MAX_LOAN),
+        );
+    }
+
+    fn set(&self, sessions: usize, loan: usize) {
         let mut state = locked(&self.state);
         state.limit = sessions.clamp(1, Semaphore::MAX_PERMITS);
-        let (wanted, issued) = (state.limit.div_ceil(2), state.waiter_permits);
-        self.waiters.add_permits(wanted.saturating_sub(issued));
-        // Permits that are in use are withdrawn by a later call.
-        let withdrawn = self.waiters.forget_permits(issued.saturating_sub(wanted));
-        state.waiter_permits = wanted.max(issued) - withdrawn;
+        state.loan = loan;
+        self.places.set(state.limit.div_ceil(2));
         state.serve();
     }
 
@@ -102,11 +119,6 @@ impl Limit {
         Slot { limit, ticket }
     }
 
-    /// Waits for the permission to block a session in the server's queue.
-    pub(super) async fn waiter_permit(&self) -> Option<SemaphorePermit<'_>> {
-        self.waiters.acquire().await.ok()
-    }
-
     /// During a standstill, each call adds a slot.
     pub(super) fn tick(&self, elapsed: Duration) {
         let mut state = locked(&self.state);
@@ -114,6 +126,15 @@ impl Limit {
         if state.still_for >= STANDSTILL && state.serve_one() {
             state.added = state.used.saturating_sub(state.limit);
         }
+        let patience = match self.places.is_any_taken() {
+            true => LEND_AFTER_WAITERS,
+            false => LEND_AFTER,
+        };
+        if state.queued_for >= patience {
+            state.lend();
+        }
+        // Added last, because the queue may have formed just before this call.
+        state.queued_for = state.queued_for.saturating_add(elapsed);
     }
 }
 
@@ -122,11 +143,23 @@ impl State {
         self.used < self.limit + self.added
     }
 
+    /// Serves the newest request, which is the likeliest to be a nested one.
+    fn lend(&mut self) {
+        if self.used < self.limit + self.loan && !self.queue.is_empty() {
+            self.added = (self.used + 1).saturating_sub(self.limit);
+            self.overtakers = 0;
+            self.serve_one();
+        }
+    }
+
     fn take_or_queue(&mut self) -> Option<(u64, oneshot::Receiver<()>)> {
         if self.has_room() {
             self.used += 1;
             self.still_for = Duration::ZERO;
             return None;
+        }
+        if self.queue.is_empty() {
+            self.queued_for = Duration::ZERO;
         }
         let (sender, served) = oneshot::channel();
         self.next_ticket += 1;
@@ -137,6 +170,7 @@ impl State {
     fn serve(&mut self) {
         while self.has_room() && self.serve_one() {
             self.still_for = Duration::ZERO;
+            self.queued_for = Duration::ZERO;
         }
         if self.used < self.limit {
             self.added = 0;
@@ -209,7 +243,15 @@ mod tests {
 
     /// Runs tasks that each nest `depth` slots of 80. Returns the seconds taken and the peak usage.
     async fn run(tasks: u32, depth: usize, hold: Duration) -> (u64, usize) {
-        let limit = Limit::new(80);
+        run_under(Limit::new(80), tasks, depth, hold).await
+    }
+
+    async fn run_under(
+        limit: Arc<Limit>,
+        tasks: u32,
+        depth: usize,
+        hold: Duration,
+    ) -> (u64, usize) {
         let task = move |limit: Arc<Limit>| async move {
             let mut slots = Vec::new();
             for _ in 0..depth {
@@ -232,6 +274,28 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_moving_queue_keeps_the_limit() {
         assert_eq!(run(400, 1, Duration::from_secs(8)).await, (40, 80));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_default_limit_lends_at_most_two_slots_after_a_second() {
+        for (allowed, tasks, depth, hold_ms, max_seconds, max_peak) in [
+            (20, 16, 2, 5, 1, 18),
+            (20, 100, 2, 5, 3, 18),
+            (100, 1_000, 2, 5, 3, 82),
+            (100, 400, 1, 8_000, 41, 82),
+            (10, 8, 2, 5, 1, 9),
+            (10, 50, 2, 5, 3, 9),
+            (10, 20, 1, 8_000, 24, 9),
+        ] {
+            let limit = Limit::new(1);
+            limit.set_default(allowed);
+            let (seconds, peak) =
+                run_under(limit, tasks, depth, Duration::from_millis(hold_ms)).await;
+            assert!(
+                seconds <= max_seconds && peak <= max_peak,
+                "{tasks} on {allowed}: {seconds} s, {peak}"
+            );
+        }
     }
 
     #[tokio::test(start_paused = true)]

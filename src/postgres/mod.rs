@@ -45,6 +45,8 @@ mod handle;
 mod key;
 mod libpq;
 mod limit;
+mod logins;
+mod places;
 mod pool;
 mod quarantine;
 mod queue;

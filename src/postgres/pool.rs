@@ -7,6 +7,7 @@ use super::key::LockId;
 use super::libpq::connect::Connector;
 use super::limit::{Limit, Slot};
 use super::locked;
+use super::logins::Logins;
 use super::queue::WaitQueues;
 use super::session::{Holder, RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
@@ -19,6 +20,7 @@ use crate::telemetry::{MasterHealth, Telemetry};
 use futures_util::FutureExt;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -33,6 +35,9 @@ const SURPLUS_IDLE: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(250);
 /// The limit until the server has been reached: enough to try, and within that of a small server.
 const INITIAL_LIMIT: usize = 8;
+
+/// A session that holds no lock, and whether it is a reused one.
+type Checkout = Result<(Arc<Session>, bool), Fault>;
 
 pub(super) struct Pool {
     pub(super) address: Arc<str>,
@@ -60,6 +65,8 @@ pub(super) struct Pool {
     connector: Arc<Connector>,
     /// Idle sessions with the time of their last use, oldest first.
     idle: Mutex<Vec<(Moment, Arc<Session>)>>,
+    /// Requests join while `idle` is locked and empty, so none waits beside an idle session.
+    logins: Mutex<Logins<Checkout>>,
     idle_timeout: Duration,
     /// One entry for each cleanup in flight.
     cleanups: watch::Sender<Vec<LockId>>,
@@ -95,6 +102,7 @@ impl Pool {
             lacks_standby: AtomicBool::new(false),
             connect_time: Mutex::default(),
             idle: Mutex::default(),
+            logins: Mutex::default(),
             idle_timeout,
             cleanups: watch::Sender::default(),
             closed: SetOnce::new(),
@@ -133,6 +141,12 @@ impl Pool {
     pub(super) fn blocks(&self, id: LockId, shared: bool) -> bool {
         let conflicting = (id, false, i32::MIN)..=(id, !shared, i32::MAX);
         locked(&self.holding).range(conflicting).next().is_some()
+    }
+
+    /// Whether this handle holds a read lock on `id`.
+    pub(super) fn reads(&self, id: LockId) -> bool {
+        let readers = (id, true, i32::MIN)..=(id, true, i32::MAX);
+        locked(&self.holding).range(readers).next().is_some()
     }
 
     pub(super) fn connect_time(&self) -> Duration {
@@ -176,39 +190,57 @@ impl Pool {
         }
     }
 
-    /// Returns a session that holds no lock, and whether it is a reused one.
-    pub(super) async fn checkout(
-        self: &Arc<Self>,
-        slot: Slot,
-    ) -> Result<(Arc<Session>, bool), Fault> {
-        while let Some((_, session)) = locked(&self.idle).pop() {
-            if session.end_cause().is_none() {
-                *locked(&session.slot) = Some(slot);
-                return Ok((session, true));
+    /// Returns an idle session, or else the first that comes free or is opened.
+    pub(super) async fn checkout(self: &Arc<Self>, slot: Slot) -> Checkout {
+        let (login, receiver) = {
+            let mut idle = locked(&self.idle);
+            while let Some((_, session)) = idle.pop() {
+                if session.end_cause().is_none() {
+                    *locked(&session.slot) = Some(slot);
+                    return Ok((session, true));
+                }
             }
+            let (sender, receiver) = oneshot::channel();
+            (locked(&self.logins).join(sender), receiver)
+        };
+        match login {
+            Some(login) => self.spawn_login(login, slot),
+            // The spare login has a slot already.
+            None => drop(slot),
         }
-        let (sender, receiver) = oneshot::channel();
+        let mut delivery = Delivery {
+            pool: self,
+            receiver,
+        };
+        let result = (&mut delivery.receiver).await;
+        result.map_err(|_| Fault::new(FaultKind::ConnectionLost))?
+    }
+
+    fn spawn_login(self: &Arc<Self>, login: u64, slot: Slot) {
         let (pool, connector) = (Arc::downgrade(self), Arc::clone(&self.connector));
         self.spawn(async move {
             let began = clock::now();
-            let result = connector.connect().await;
+            // Tokio panics if it cannot start a blocking thread, and the request must hear of that.
+            let result = AssertUnwindSafe(connector.connect()).catch_unwind().await;
+            let result = result.unwrap_or_else(|_| Err(Fault::new(FaultKind::ConnectionLost)));
             let Some(pool) = pool.upgrade() else { return };
-            let result = result.map(|session| pool.adopt(session, slot, clock::now().since(began)));
-            // If its request has given up, the session serves the next one.
-            if let Err(Ok(session)) = sender.send(result) {
+            let took = clock::now().since(began);
+            let result = result.map(|session| (pool.adopt(session, slot, took), false));
+            let request = locked(&pool.logins).finish(login);
+            let unclaimed = match request {
+                Some(request) => request.send(result).err(),
+                None => Some(result),
+            };
+            if let Some(Ok((session, _))) = unclaimed {
                 pool.checkin(session);
             }
         });
-        let session = receiver
-            .await
-            .map_err(|_| Fault::new(FaultKind::ConnectionLost))??;
-        Ok((session, false))
     }
 
     /// Takes in a new session, and what it shows about the server.
     fn adopt(&self, session: Session, slot: Slot, took: Duration) -> Arc<Session> {
         if !self.has_explicit_limit {
-            self.limit.set(session.max_connections * 4 / 5);
+            self.limit.set_default(session.max_connections);
         }
         *locked(&session.slot) = Some(slot);
         let mut shortest = locked(&self.connect_time);
@@ -216,16 +248,22 @@ impl Pool {
         Arc::new(session)
     }
 
-    /// Keeps a session that holds no lock for reuse, or closes it.
+    /// Passes on a session that holds no lock, keeps it for reuse, or closes it.
     pub(super) fn checkin(&self, session: Arc<Session>) {
-        // Freed last, so that the request that gets the slot finds the session.
-        let _slot = locked(&session.slot).take();
         let mut idle = locked(&self.idle);
-        if self.idle_timeout.is_zero() || self.closed.initialized() {
-            session.close();
-        } else {
-            idle.push((clock::now(), session));
+        let is_closed = locked(&session.slot).is_none();
+        if is_closed || self.idle_timeout.is_zero() || self.closed.initialized() {
+            return session.close();
         }
+        while let Some(request) = locked(&self.logins).take_oldest() {
+            if request.send(Ok((Arc::clone(&session), true))).is_ok() {
+                return;
+            }
+        }
+        let slot = locked(&session.slot).take();
+        idle.push((clock::now(), session));
+        // The slot is freed last, so that the request that gets it finds the session.
+        drop((idle, slot));
     }
 
     /// Closes expired sessions, and clears the labels of those that became idle since `last_sweep`.
@@ -329,7 +367,14 @@ impl Pool {
             let (session, reused) = self.checkout(slot).await?;
             match with_timeout(RESPONSE_TIMEOUT, query(Arc::clone(&session))).await {
                 Err(fault) if reused && self.discard_idle_after(&fault) => session.close(),
-                result => return result.inspect(|_| self.checkin(session)),
+                Err(fault) if fault.kind() != FaultKind::NoPermission => {
+                    session.close();
+                    return Err(fault);
+                }
+                result => {
+                    self.checkin(session);
+                    return result;
+                }
             }
         }
     }
@@ -381,6 +426,23 @@ impl Pool {
             resource,
             vec![MasterAnswer::lone(&self.address, answer)],
         )
+    }
+}
+
+/// Returns a session to the pool if its request is cancelled just as it arrives.
+struct Delivery<'a> {
+    pool: &'a Pool,
+    receiver: oneshot::Receiver<Checkout>,
+}
+
+impl Drop for Delivery<'_> {
+    fn drop(&mut self) {
+        self.receiver.close();
+        if let Ok(Ok((session, _))) = self.receiver.try_recv()
+            && !self.pool.is_forked()
+        {
+            self.pool.checkin(session);
+        }
     }
 }
 

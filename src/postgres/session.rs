@@ -46,6 +46,8 @@ pub(super) struct Session {
     pub(super) slot: Mutex<Option<Slot>>,
     /// Try and unlock for the commonest lock: an exclusive one on a single number.
     pub(super) prepared: Option<(Statement, Statement)>,
+    /// The server has denied `pg_locks`. It would log each further try.
+    hides_locks: AtomicBool,
     /// The TTL that the server's TCP timeouts were set for, and whether it accepted them.
     tcp_timeouts: Mutex<(Duration, bool)>,
     /// Why the connection ended, once it has.
@@ -105,6 +107,7 @@ impl Session {
             unreplicated: Arc::clone(&unreplicated),
             slot: Mutex::default(),
             prepared: None,
+            hides_locks: AtomicBool::new(false),
             tcp_timeouts: Mutex::default(),
             ended: ended.clone(),
             task: tokio::spawn(async move {
@@ -176,8 +179,26 @@ impl Session {
     }
 
     /// Waits in the server's queue. Returns `false` after `limit`, or after `behind_readers` if
-    /// readers hold or await the lock.
+    /// `pg_locks` is readable and shows that readers hold or await the lock.
     pub(super) async fn lock(
+        &self,
+        key: &ServerKey,
+        shared: bool,
+        limit: Duration,
+        behind_readers: Option<Duration>,
+    ) -> Result<bool, Fault> {
+        if behind_readers.is_some() && !self.hides_locks.load(Ordering::Relaxed) {
+            match self.wait(key, shared, limit, behind_readers).await {
+                Err(fault) if fault.kind() == FaultKind::NoPermission => {
+                    self.hides_locks.store(true, Ordering::Relaxed);
+                }
+                result => return result,
+            }
+        }
+        self.wait(key, shared, limit, None).await
+    }
+
+    async fn wait(
         &self,
         key: &ServerKey,
         shared: bool,
@@ -298,7 +319,7 @@ fn locks_on(id: LockId) -> String {
     let (classid, objid, objsubid) = id.in_pg_locks();
     format!(
         "SELECT * FROM pg_catalog.pg_locks WHERE locktype = 'advisory' \
-         AND database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database()) \
+         AND database = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())) \
          AND classid = '{classid}' AND objid = '{objid}' AND objsubid = {objsubid}"
     )
 }

@@ -1,8 +1,9 @@
 //! Log events for a wait that may never succeed, and for the connection limit (feature `tracing`).
 
 use crate::pool::{LIMIT, hold, small_server};
+use crate::support::{completes, secs};
 use crate::{locks, ms};
-use quorumlock::postgres::Key;
+use quorumlock::postgres::{Key, Locks};
 use std::fmt::{Debug, Write};
 use std::sync::{Arc, Mutex};
 use tracing::field::Field;
@@ -57,4 +58,32 @@ async fn requests_that_cannot_wait_exceed_the_limit_with_one_warning() {
     let waits = locks.lock("b").wait(ms(1_500)).acquire();
     let _more = tokio::try_join!(locks.lock("a").try_acquire(), waits).unwrap();
     assert_eq!(count(), 1);
+}
+
+/// The reader waits on the server behind another handle's writer, and locally behind its own handle's.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_second_read_lock_behind_a_writer_is_explained() {
+    const ADVICE: &str = "reuse its guard";
+    let warnings = Warnings::default();
+    let _default = subscriber::set_default(Registry::default().with(warnings.clone()));
+    let (database, locks) = locks().await;
+    let others = Locks::connect(database.url()).await.unwrap();
+    let is_advised = async |name, first: &Locks, writer: &Locks| {
+        let _first = first.lock(name).shared().acquire().await.unwrap();
+        tokio::spawn(writer.lock(name).acquire());
+        let second = locks.lock(name).shared();
+        completes(async { while second.clone().try_acquire().await.is_ok() {} }).await;
+        let error = second.wait(secs(7)).acquire().await.unwrap_err();
+        let warnings = warnings.0.lock().unwrap();
+        let is_advice = |line: &&str| line.contains(name) && line.contains(ADVICE);
+        let count = warnings.lines().filter(is_advice).count();
+        (error.to_string().contains(ADVICE), count)
+    };
+    let advised = tokio::join!(
+        is_advised("remote", &locks, &others),
+        is_advised("local", &locks, &locks),
+        is_advised("unnested", &others, &others),
+    );
+    assert_eq!(advised, ((true, 1), (true, 1), (false, 0)));
 }

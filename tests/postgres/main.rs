@@ -9,10 +9,12 @@
 )]
 
 mod barriers;
+mod hardened;
 #[cfg(feature = "tls")]
 mod libpq;
 #[cfg(feature = "tracing")]
 mod log_events;
+mod logins;
 mod loss;
 mod operations;
 mod partition;

@@ -2,6 +2,7 @@
 
 use crate::support::{completes, eventually, secs};
 use crate::{client, ms};
+use quorumlock::postgres::tokio_postgres::Client;
 use quorumlock::postgres::{Guard, Locks};
 use quorumlock_masters::{Postgres, Relay, Rule};
 use tokio::task::JoinSet;
@@ -24,11 +25,11 @@ pub(crate) async fn hold(locks: &Locks, count: i64) -> Vec<Guard> {
 }
 
 #[track_caller]
-fn assert_never_full(server: &Postgres) {
+pub(crate) fn assert_never_full(server: &Postgres) {
     assert!(!server.log().contains("too many"), "the server was full");
 }
 
-fn relay_to(server: &Postgres) -> (Relay, String) {
+pub(crate) fn relay_to(server: &Postgres) -> (Relay, String) {
     let relay = Relay::to(server.address());
     let url = format!("postgres://postgres@{}/postgres", relay.address());
     (relay, url)
@@ -191,4 +192,77 @@ async fn waiters_do_not_starve_requests_for_free_locks() {
             .all(Result::is_ok)
     );
     assert_never_full(&server);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn bursts_of_nested_pairs_borrow_connections() {
+    let server = Postgres::start();
+    server.sql("CREATE USER app CONNECTION LIMIT 20").unwrap();
+    let locks = Locks::connect(server.url().replace("postgres@", "app@"));
+    let locks = locks.await.unwrap();
+    for _ in 0..2 {
+        let transfer = |(from, to): (Guard, i64)| locks.lock(to).run(async |_| drop(from));
+        let accounts = hold(&locks, LIMIT).await.into_iter().zip(100..);
+        let transfers: JoinSet<_> = accounts.map(transfer).collect();
+        let results = completes(transfers.join_all()).await;
+        assert!(results.iter().all(Result::is_ok));
+    }
+    assert_never_full(&server);
+}
+
+/// A handle with four places in the server's queues, which waits for `count` locks that the returned
+/// session has taken with `function`.
+async fn standby(server: &Postgres, function: &str, count: i64) -> (Locks, Client) {
+    let locks = Locks::builder(server.url()).connection_limit(8);
+    let (locks, leader) = (locks.connect().await.unwrap(), client(&server.url()).await);
+    let all = format!("SELECT {function}(key) FROM generate_series(1, {count}) key");
+    leader.batch_execute(&all).await.unwrap();
+    for key in 1..=count {
+        tokio::spawn(locks.lock(key).acquire());
+    }
+    completes(async { while waiting(&leader).await.len() < 4 {} }).await;
+    (locks, leader)
+}
+
+/// The process ids of this library's sessions that wait on the server.
+async fn waiting(session: &Client) -> Vec<i32> {
+    let sql = "SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) \
+               WHERE NOT granted AND application_name LIKE 'quorumlock%' ORDER BY pid";
+    sleep(ms(10)).await;
+    let rows = session.query(sql, &[]).await.unwrap();
+    rows.iter().map(|row| row.get(0)).collect()
+}
+
+/// The ledger passes from one session to the next, so only a waiter in the server's queue gets it.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn long_waits_make_room_for_a_new_one() {
+    const TURN: &str = "SELECT pg_advisory_xact_lock(0), pg_sleep(0.05)";
+    let server = Postgres::start();
+    for _ in 0..4 {
+        let other = client(&server.url()).await;
+        tokio::spawn(async move { while other.batch_execute(TURN).await.is_ok() {} });
+    }
+    let (locks, leader) = standby(&server, "pg_advisory_lock", 64).await;
+    let ledger = tokio::spawn(async move {
+        for _ in 0..10 {
+            locks.lock(0).wait(secs(6)).run(async |_| ()).await.unwrap();
+        }
+    });
+    while !ledger.is_finished() {
+        assert!(waiting(&leader).await.len() <= 4);
+    }
+    ledger.await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn writers_behind_readers_make_no_room() {
+    let server = Postgres::start();
+    let (locks, reader) = standby(&server, "pg_advisory_lock_shared", 4).await;
+    let writers = waiting(&reader).await;
+    let _holder = locks.lock("job").acquire().await.unwrap();
+    locks.lock("job").wait(secs(3)).acquire().await.unwrap_err();
+    assert_eq!(waiting(&reader).await, writers);
 }

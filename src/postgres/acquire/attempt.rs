@@ -8,6 +8,7 @@ use crate::postgres::fault::{bad_setting, with_timeout};
 use crate::postgres::fence;
 use crate::postgres::key::LockId;
 use crate::postgres::limit::Slot;
+use crate::postgres::locked;
 use crate::postgres::pool::Pool;
 use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
 use crate::postgres::state::LockState;
@@ -28,6 +29,8 @@ const STATEMENT_WAIT: [Duration; 2] = [Duration::from_secs(1), Duration::from_se
 const WRITER_WAIT: [Duration; 2] = [Duration::from_secs(600), Duration::from_secs(86_400)];
 /// The longest time between two looks of such a writer, each of which takes a connection.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// When a waiter starts to make room for others: just after its first statement would have ended.
+const LONG_WAIT: Duration = STATEMENT_WAIT[0].saturating_add(GRACE);
 
 impl Acquisition<'_> {
     /// Requests the lock in a pooled session, and in a new one if that turns out to be dead.
@@ -193,46 +196,56 @@ impl Acquisition<'_> {
         Ok(Locked::Since(sent))
     }
 
-    /// Completes when another request needs the connection, or a writer's statement outlasts its
-    /// ordinary limit. In both cases a writer stays while it keeps readers out and blocks nothing else.
+    /// Completes when another request needs the connection, a newer wait needs the place, or a writer's
+    /// statement outlasts its ordinary limit. A writer stays while it keeps readers out and blocks nothing else.
     async fn must_leave(
         &self,
         session: &Session,
         writer_limit: Option<Duration>,
     ) -> Result<(), Fault> {
-        let (began, id, pid) = (clock::now(), self.key.id, session.pid);
+        let (began, limit) = (clock::now(), &self.pool.limit);
         let mut next_look = writer_limit.map_or(Moment::MAX, |limit| began.plus(limit + GRACE));
-        sleep(GRACE).await;
+        let mut has_stayed = false;
         loop {
-            sleep(STATEMENT_WAIT[0]).await;
-            let (now, is_needed) = (clock::now(), self.pool.limit.has_queue());
-            if now < next_look && !is_needed {
+            sleep(if has_stayed { STATEMENT_WAIT[0] } else { GRACE }).await;
+            let now = clock::now();
+            let lasted = now.since(began);
+            let successor = match !has_stayed && self.waited() >= LONG_WAIT {
+                true => limit.places.successor(self.began, now),
+                false => None,
+            };
+            let is_needed = lasted >= LONG_WAIT && limit.has_queue();
+            let is_wanted = is_needed || successor.is_some();
+            if now < next_look && !is_wanted {
                 continue;
             }
-            if self.request.shared {
-                return Ok(());
-            }
-            next_look = now.plus(LOOK_EVERY.min(now.since(began) / 2));
-            // A waiting process must not keep a second connection.
-            let may_stay = |other: Arc<Session>| async move {
-                let result = other.may_stay(id, pid).await;
-                if result.is_ok() && !is_needed {
-                    other.close();
-                }
-                result
-            };
-            let stays = match self.pool.inspect(may_stay).await {
-                Ok(stays) => stays,
+            next_look = now.plus(LOOK_EVERY.min(lasted / 2));
+            has_stayed = match self.may_stay(session, is_wanted).await {
+                Err(fault) if fault.kind() == FaultKind::NoPermission => false,
                 // A full server says nothing about the waiting session, which keeps an ordinary limit.
                 Err(fault) if fault.to_string().contains("53300") => {
-                    !is_needed && now.since(began) < STATEMENT_WAIT[1]
+                    !is_needed && lasted < STATEMENT_WAIT[1]
                 }
-                Err(fault) => return Err(fault),
+                result => result?,
             };
-            if !stays {
+            if !has_stayed {
+                *locked(&self.successor) = successor;
                 return Ok(());
             }
         }
+    }
+
+    /// Asks through a second connection, which a waiting process keeps only if another request wants one.
+    async fn may_stay(&self, session: &Session, is_wanted: bool) -> Result<bool, Fault> {
+        let (id, pid) = (self.key.id, session.pid);
+        let look = |other: Arc<Session>| async move {
+            let result = other.may_stay(id, pid).await;
+            if result.is_ok() && !is_wanted {
+                other.close();
+            }
+            result
+        };
+        Ok(!self.request.shared && self.pool.inspect(look).await?)
     }
 
     async fn next_fence(&self, session: &Session) -> Result<Fence, Fault> {

@@ -2,6 +2,7 @@
 
 use super::config::password_from_file;
 use super::transport::{Handshake, Target, first_success};
+use super::worker::Worker;
 use crate::config::Credentials;
 use crate::config::credentials::CredentialsCache;
 use crate::master::{Fault, FaultKind};
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{FromSql, FromSqlOwned};
 use tokio_postgres::{Config, NoTls, Row};
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,12 +37,21 @@ const DISABLE_TIMEOUTS: &str = "SELECT set_config(name, '0', false) \
 const CHECK_CLIENT: &str = "SELECT set_config(name, '1s', false) \
     FROM pg_catalog.pg_settings WHERE name = 'client_connection_check_interval'";
 
+/// A superuser is exempt from the limits of its role and database.
+const ROLE_LIMIT: &str =
+    "SELECT rolconnlimit FROM pg_catalog.pg_roles WHERE rolname = session_user AND NOT rolsuper";
+const DATABASE_LIMIT: &str = "SELECT datconnlimit FROM pg_catalog.pg_database \
+    WHERE datname = current_database() AND current_setting('is_superuser') = 'off'";
+
+const HAS_PLPGSQL: &str = "SELECT has_language_privilege('plpgsql', 'USAGE')";
+
 /// Opens sessions on the primary among the configured hosts. Runs on the background thread.
 pub(crate) struct Connector {
     pub(crate) config: Config,
     pub(crate) passfile: Option<PathBuf>,
     pub(crate) credentials: Option<Arc<CredentialsCache>>,
-    pub(crate) tls: Box<dyn Handshake>,
+    pub(crate) tls: Arc<dyn Handshake>,
+    pub(crate) worker: Worker,
     pub(crate) quarantine: Quarantine,
 }
 
@@ -96,14 +107,17 @@ impl Connector {
             .await
     }
 
-    fn handshake(&self, target: &Target) -> &dyn Handshake {
-        if target.is_tcp() { &*self.tls } else { &NoTls }
+    fn handshake(&self, target: &Target) -> Arc<dyn Handshake> {
+        match target.is_tcp() {
+            true => Arc::clone(&self.tls),
+            false => Arc::new(NoTls),
+        }
     }
 
     async fn connect_to(&self, target: Target, login: &Credentials) -> Result<Session, Fault> {
         // The nonce is sent as a startup option and read back. A backend without it is a pooler's.
         let nonce = uuid::Uuid::new_v4().simple().to_string();
-        let mut session = with_timeout(self.timeout(), self.log_in(target, login, &nonce)).await?;
+        let mut session = self.log_in(target, login, &nonce).await?;
         with_timeout(RESPONSE_TIMEOUT, self.prepare(&mut session, &nonce)).await?;
         Ok(session)
     }
@@ -114,6 +128,21 @@ impl Connector {
         login: &Credentials,
         nonce: &str,
     ) -> Result<Session, Fault> {
+        let began = clock::now();
+        let open = async {
+            let config = self.config_for(&target, login, nonce).await;
+            Ok((target.open(&config).await?, config))
+        };
+        let (socket, config) = with_timeout(self.timeout(), open).await?;
+        let duplicate = socket.duplicate().map_err(from_io)?;
+        let (tls, host) = (self.handshake(&target), target.name.clone());
+        let handshake = async move { tls.start(config, socket, &host).await };
+        let time_left = self.timeout().saturating_sub(clock::now().since(began));
+        let (client, connection) = self.worker.run(time_left, handshake).await?;
+        Ok(Session::new(client, connection, duplicate, target))
+    }
+
+    async fn config_for(&self, target: &Target, login: &Credentials, nonce: &str) -> Config {
         let mut config = self.config.clone();
         let options = self.config.get_options().unwrap_or_default();
         config.options(format!("{options} -c quorumlock.session={nonce} {STARTUP_OPTIONS}").trim());
@@ -123,17 +152,11 @@ impl Connector {
         if let (Some(user), Some(password)) = (&login.username, &login.password) {
             config.user(user).password(password);
         } else if config.get_password().is_none()
-            && let Some(password) = self.stored_password(&target).await
+            && let Some(password) = self.stored_password(target).await
         {
             config.password(password);
         }
-        let socket = target.open(&config).await?;
-        let duplicate = socket.duplicate().map_err(from_io)?;
-        let (client, connection) = self
-            .handshake(&target)
-            .start(config, socket, &target.name)
-            .await?;
-        Ok(Session::new(client, connection, duplicate, target))
+        config
     }
 
     /// Reads the password file anew for each connection, so that passwords can rotate.
@@ -179,23 +202,42 @@ impl Connector {
             clock::now(),
         );
         session.pid = column(&row, "pid")?;
-        session.has_plpgsql = column(&row, "has_plpgsql")?;
-        session.max_connections =
-            usize::try_from(column::<i32>(&row, "max_connections")?).unwrap_or(0);
         let local = session.socket.local_addr().map_err(from_io)?.as_socket();
         let seen = column::<Option<_>>(&row, "client_ip")?.zip(column(&row, "client_port")?);
         session.path = path(local, seen);
-        let (prepared, required, _optional) = tokio::join!(
+        let (max_connections, has_plpgsql, prepared, _optional, required) = tokio::join!(
+            biased;
+            connection_limit(session, column(&row, "max_connections")?),
+            optional(session, HAS_PLPGSQL),
             session.prepare(),
+            session.client.batch_execute(CHECK_CLIENT),
             session.client.batch_execute(DISABLE_TIMEOUTS),
-            session.client.batch_execute(CHECK_CLIENT)
         );
+        session.max_connections = max_connections;
+        session.has_plpgsql = has_plpgsql == Some(true);
         session.prepared = Some(prepared?);
         required.map_err(from_postgres)
     }
 }
 
-fn column<'a, T: tokio_postgres::types::FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, Fault> {
+/// The lowest of the server's limit and those of the role and the database, where they are readable.
+async fn connection_limit(session: &Session, server: i32) -> usize {
+    let (role, database) = tokio::join!(
+        optional(session, ROLE_LIMIT),
+        optional(session, DATABASE_LIMIT)
+    );
+    // No limit is stored as -1.
+    let limits = [Some(server), role, database].into_iter().flatten();
+    limits.flat_map(usize::try_from).min().unwrap_or(0)
+}
+
+/// Reads a value that a hardened server may deny, in a statement of its own.
+async fn optional<T: FromSqlOwned>(session: &Session, sql: &str) -> Option<T> {
+    let rows = session.client.query_typed(sql, &[]).await.ok()?;
+    rows.first()?.try_get(0).ok()
+}
+
+fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, Fault> {
     row.try_get(name).map_err(from_postgres)
 }
 

@@ -5,13 +5,7 @@ SELECT current_setting('server_version_num')::int4 AS version,
        inet_client_addr() AS client_ip,
        inet_client_port() AS client_port,
        pg_backend_pid() AS pid,
-       -- A superuser is exempt from the limits of its role and database.
-       least(current_setting('max_connections')::int4,
-             (SELECT least(nullif(rolconnlimit, -1), nullif(datconnlimit, -1))
-              FROM pg_catalog.pg_roles, pg_catalog.pg_database
-              WHERE rolname = session_user AND NOT rolsuper AND datname = current_database())) AS max_connections,
-       EXISTS (SELECT 1 FROM pg_catalog.pg_language
-               WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')) AS has_plpgsql,
+       current_setting('max_connections')::int4 AS max_connections,
        (1000 * extract(epoch FROM coalesce(
            nullif(current_setting('quorumlock.longest_ttl', true), ''), '30s')::interval))::int8 AS max_ttl,
        (1000 * extract(epoch FROM began))::int8 AS started,

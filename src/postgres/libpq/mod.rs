@@ -8,3 +8,4 @@ pub(super) mod revocation;
 #[cfg(feature = "tls")]
 pub(super) mod tls;
 pub(super) mod transport;
+pub(super) mod worker;

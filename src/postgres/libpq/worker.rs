@@ -1,0 +1,94 @@
+//! Computes handshakes away from the thread that sends heartbeats.
+//!
+//! SCRAM hashes the password thousands of times in a single poll. So each poll of a handshake runs on
+//! a blocking thread, while its socket stays with the runtime. Polls run one at a time and the oldest
+//! handshake goes first, so that a burst yields its first connection early. Waits for the server overlap.
+
+use crate::master::{Fault, FaultKind};
+use crate::postgres::fault::with_timeout;
+use crate::postgres::locked;
+use crate::sys::clock;
+use futures_util::FutureExt;
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+
+type Job = Box<dyn FnOnce() + Send>;
+
+#[derive(Default)]
+pub(crate) struct Worker(Arc<Mutex<Queue>>);
+
+#[derive(Default)]
+struct Queue {
+    /// The next poll of each handshake that can make progress, by ticket.
+    jobs: BTreeMap<u64, Job>,
+    next_ticket: u64,
+    is_running: bool,
+}
+
+impl Worker {
+    /// Runs `handshake`. Only its waits for the server count against `time_left`.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        mut time_left: Duration,
+        handshake: impl Future<Output = Result<T, Fault>> + Send + 'static,
+    ) -> Result<T, Fault> {
+        let lost = || Fault::new(FaultKind::ConnectionLost);
+        // A custom TLS connector that panics must not stop the other handshakes.
+        let mut handshake = Box::pin(AssertUnwindSafe(handshake).catch_unwind());
+        let (ticket, ready) = (locked(&self.0).ticket(), Arc::new(Ready::default()));
+        loop {
+            let (sender, polled) = oneshot::channel();
+            let waker = Waker::from(Arc::clone(&ready));
+            self.submit(ticket, move || {
+                if !sender.is_closed() {
+                    let poll = handshake.poll_unpin(&mut Context::from_waker(&waker));
+                    drop(sender.send((poll, handshake)));
+                }
+            });
+            handshake = match polled.await.map_err(|_| lost())? {
+                (Poll::Ready(result), _) => return result.map_err(|_| lost())?,
+                (Poll::Pending, handshake) => handshake,
+            };
+            let began = clock::now();
+            with_timeout(time_left, ready.0.notified().map(Ok)).await?;
+            time_left = time_left.saturating_sub(clock::now().since(began));
+        }
+    }
+
+    fn submit(&self, ticket: u64, job: impl FnOnce() + Send + 'static) {
+        let mut queue = locked(&self.0);
+        queue.jobs.insert(ticket, Box::new(job));
+        if !queue.is_running {
+            let shared = Arc::clone(&self.0);
+            let jobs = std::iter::from_fn(move || locked(&shared).pop());
+            tokio::task::spawn_blocking(|| jobs.for_each(|job| job()));
+            queue.is_running = true;
+        }
+    }
+}
+
+impl Queue {
+    fn ticket(&mut self) -> u64 {
+        self.next_ticket += 1;
+        self.next_ticket
+    }
+
+    fn pop(&mut self) -> Option<Job> {
+        self.is_running = !self.jobs.is_empty();
+        Some(self.jobs.pop_first()?.1)
+    }
+}
+
+/// Notified when a handshake can make progress.
+#[derive(Default)]
+struct Ready(Notify);
+
+impl Wake for Ready {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}

@@ -1,0 +1,119 @@
+//! Logins that are slow, for lack of processor time or because the server is distant.
+
+use crate::ms;
+use crate::pool::{hold, relay_to};
+use crate::support::{completes, eventually, secs};
+use quorumlock::postgres::tokio_postgres::NoTls;
+use quorumlock::postgres::tokio_postgres::tls::{MakeTlsConnect, NoTlsStream};
+use quorumlock::postgres::{Locks, Socket};
+use quorumlock_masters::{Postgres, Rule};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// A connector that counts logins, and can occupy their thread as a long computation does.
+#[derive(Clone, Default)]
+struct Gate {
+    is_closed: Arc<AtomicBool>,
+    logins: Arc<AtomicUsize>,
+}
+
+impl MakeTlsConnect<Socket> for Gate {
+    type Stream = NoTlsStream;
+    type TlsConnect = NoTls;
+    type Error = Infallible;
+
+    fn make_tls_connect(&mut self, _: &str) -> Result<NoTls, Infallible> {
+        self.logins.fetch_add(1, SeqCst);
+        let is_open = || !self.is_closed.load(SeqCst);
+        assert!(quorumlock_masters::eventually(secs(30), is_open));
+        Ok(NoTls)
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn slow_logins_neither_lose_a_lock_nor_time_out() {
+    let (database, gate) = (Postgres::shared().database(), Gate::default());
+    let locks = Locks::builder(database.url()).tls(gate.clone());
+    let locks = locks.connect_timeout(secs(3)).connect().await.unwrap();
+    let guard = locks.lock("job").ttl(secs(3)).acquire().await.unwrap();
+    gate.is_closed.store(true, SeqCst);
+    let tries: JoinSet<_> = (0..3).map(|key| locks.lock(key).try_acquire()).collect();
+    sleep(secs(4)).await;
+    assert_eq!(guard.loss(), None);
+    gate.is_closed.store(false, SeqCst);
+    assert!(completes(tries.join_all()).await.iter().all(Result::is_ok));
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_request_takes_the_first_connection_that_comes_free() {
+    let (database, gate) = (Postgres::shared().database(), Gate::default());
+    let locks = Locks::builder(database.url()).tls(gate.clone());
+    let locks = locks.connect().await.unwrap();
+    gate.is_closed.store(true, SeqCst);
+    let cycles = async |key| {
+        for _ in 0..20 {
+            locks.lock(key).run(async |_| ()).await.unwrap();
+        }
+    };
+    completes(async { tokio::join!(cycles(1), cycles(2)) }).await;
+    gate.is_closed.store(false, SeqCst);
+    let _guards = hold(&locks, 3).await;
+    assert_eq!(gate.logins.load(SeqCst), 3);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_burst_with_scram_is_served_and_loses_no_lock() {
+    let server = Postgres::start();
+    let user = "SET password_encryption = 'scram-sha-256'; CREATE USER app PASSWORD 'secret'";
+    server.sql(user).unwrap();
+    let rules = "host all all 127.0.0.1/32 scram-sha-256\n";
+    std::fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
+    server.sql("SELECT pg_reload_conf()").unwrap();
+    let url = |user| server.url().replace("postgres@", user);
+    completes(async { while Locks::connect(url("app@")).await.is_ok() {} }).await;
+
+    let locks = Locks::connect(url("app:secret@")).await.unwrap();
+    let guard = locks.lock("job").ttl(secs(3)).acquire().await.unwrap();
+    let request = |key| locks.lock(key).wait(ms(0)).run(async |_| ());
+    let requests: JoinSet<_> = (0..60).map(request).collect();
+    let results = requests.join_all().await;
+    assert_eq!(results.iter().flatten().count(), 60, "{results:?}");
+    assert!(!eventually(secs(3), || !guard.is_held()).await);
+}
+
+/// Each login takes 1.5 s, so four at a time would need 15 s.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn logins_to_a_distant_server_overlap() {
+    let server = Postgres::start();
+    let (relay, url) = relay_to(&server);
+    let locks = Locks::connect(url).await.unwrap();
+    relay.answers(Rule::Delay(ms(500)));
+    timeout(secs(8), hold(&locks, 40)).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_burst_fails_while_the_server_is_silent_or_down() {
+    let server = Postgres::start();
+    let locks = Locks::builder(server.url()).connect_timeout(secs(2));
+    let locks = locks.connect().await.unwrap();
+    for fail in [Postgres::pause, Postgres::kill] {
+        fail(&server);
+        let request = |task: i64| locks.lock(task % 10).wait(ms(500)).acquire();
+        let requests: JoinSet<_> = (0..1_000).map(request).collect();
+        let mut results = completes(requests.join_all()).await;
+        results.push(completes(locks.lock("job").try_acquire()).await);
+        for result in results {
+            assert!(result.unwrap_err().is_unreachable());
+        }
+    }
+    server.restart();
+    hold(&locks, 10).await;
+}
