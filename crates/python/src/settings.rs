@@ -21,6 +21,7 @@ pub(crate) struct Settings {
     restarts: String,
     timeout: Option<Duration>,
     connect_timeout: Option<Duration>,
+    connection_limit: Option<usize>,
     /// The longest delay between attempts.
     max_pause: Option<Duration>,
     /// The CA certificates, as PEM.
@@ -96,6 +97,7 @@ impl Settings {
         postgres::Locks::builder(url)
             .prefix(&self.prefix)
             .with(self.connect_timeout, postgres::Builder::connect_timeout)
+            .with(self.connection_limit, postgres::Builder::connection_limit)
             .with(self.authorities.clone(), postgres::Builder::tls_authorities)
             .with(self.identity.clone(), |builder, (certificate, key)| {
                 builder.tls_identity(certificate, key)

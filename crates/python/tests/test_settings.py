@@ -32,6 +32,9 @@ def test_next_max_ttl_limits_the_ttl(fleet, key, monkeypatch):
         ("PREFIX", "app:\r", "carriage return"),
         ("MAX_TTL", "60", "no unit"),
         ("CONNECT_TIMEOUT", "soon", "not a duration"),
+        ("CONNECTION_LIMIT", "many", "whole number"),
+        ("CONNECTION_LIMIT", "0", "between 1 and"),
+        ("CONNECTION_LIMIT", "5", "only to PostgreSQL"),
         ("RESTARTS", "on", "strict"),
         ("TLS_CA", "missing.pem", "No such file"),
         ("TLS_KEY", "-----BEGIN secret", "not its contents"),
@@ -43,6 +46,20 @@ def test_bad_variable_is_named(fleet, monkeypatch, variable, value, cause):
     with pytest.raises(ConfigurationError, match=cause) as raised:
         Redlock()
     assert f"QUORUMLOCK_{variable}" in str(raised.value)
+
+
+def test_connection_limit_bounds_the_locks_held_at_once(database, key, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_CONNECTION_LIMIT", "1")
+    with Redlock(database) as redlock, redlock.lock(key):
+        with pytest.raises(NoQuorum, match="connection_limit of 1"):
+            redlock.lock(f"{key}:2", wait=0).acquire()
+    redlock = Redlock(database, connection_limit=2)
+    with redlock, redlock.lock(key), redlock.lock(f"{key}:2", wait=0):
+        with pytest.raises(NoQuorum, match="connection_limit of 2"):
+            redlock.lock(f"{key}:3", wait=0).acquire()
+    for limit, error in [(0, ValueError), (2**64, ValueError), (True, TypeError), ("2", TypeError)]:
+        with pytest.raises(error, match="connection_limit"):
+            Redlock(database, connection_limit=limit)
 
 
 def test_bad_list_is_refused(fleet, database):

@@ -30,6 +30,7 @@ class Settings:
     max_pause: timedelta | None = None
     authorities: str | None = None
     identity: tuple[str, str] | None = None
+    connection_limit: int | None = None
 
     @property
     def _schemes(self) -> set[str]:
@@ -46,6 +47,8 @@ class Settings:
             for setting in ("max_ttl", "next_max_ttl", "restarts", "timeout"):
                 if getattr(self, setting) != getattr(Settings, setting):
                     raise ConfigurationError(f"{_label(setting)} applies only to Redis masters")
+        elif self.connection_limit is not None:
+            raise ConfigurationError(f"{_label('connection_limit')} applies only to PostgreSQL")
         elif (self.authorities or self.identity) and not self._schemes & {"rediss", "valkeys"}:
             warnings.warn(
                 "certificates are given, but connections are plaintext: use rediss://", stacklevel=4
@@ -99,6 +102,16 @@ def duration(setting: str, given: Duration | None) -> timedelta | None:
         with _reading(setting):
             given = _native.parse_duration(text)
     return _arguments.optional_duration(setting, given)
+
+
+def connection_limit(given: int | None) -> int | None:
+    if given is None and (text := _variable("connection_limit")):
+        with _reading("connection_limit"):
+            digits = _native.unquote(text)
+            if not digits.isdecimal():
+                raise ConfigurationError(f"{text!r} is not a positive whole number")
+            return connection_limit(int(digits))
+    return None if given is None else _arguments.integer("connection_limit", given, 1, 2**31 - 1)
 
 
 def restarts(given: str | None) -> str:
