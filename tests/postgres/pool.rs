@@ -77,13 +77,16 @@ async fn a_cancelled_try_returns_its_session_with_the_right_timeouts() {
 async fn requests_above_the_limit_queue_and_leave_connections_to_others() {
     let (server, locks) = small_server().await;
     let guards = hold(&locks, LIMIT).await;
+    // Opened early, to count before the handle lends connections.
+    let observer = client(&server.url()).await;
     let request = |key| locks.lock(key).run(async |_| sleep(ms(5)).await);
     let mut queued: JoinSet<_> = (100..1_100).map(request).collect();
     assert!(timeout(ms(300), queued.join_next()).await.is_err());
     let sessions =
         "SELECT count(*) - 1 FROM pg_stat_activity WHERE backend_type = 'client backend'";
-    assert_eq!(server.sql(sessions).unwrap(), LIMIT.to_string());
-    drop(guards);
+    let count = observer.query_one(sessions, &[]).await.unwrap();
+    assert_eq!(count.get::<_, i64>(0), LIMIT);
+    drop((observer, guards));
     assert!(completes(queued.join_all()).await.iter().all(Result::is_ok));
     assert_never_full(&server);
     assert!(eventually(secs(10), || server.sql(sessions).unwrap() == "8").await);
