@@ -141,7 +141,7 @@ async fn throughput(url: &str, report: &mut Report) {
             lock.acquire().await.unwrap().release().await.unwrap();
         }
     };
-    for (tasks, limit) in [(1, 0.2), (64, 0.4), (512, 0.4)] {
+    for (tasks, limit) in [(1, 0.2), (64, 0.5), (512, 0.5)] {
         let (mut rates, mut ratios) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
             let ours = rate(tasks, our_cycle.clone()).await;

@@ -411,8 +411,11 @@ impl<'a> Acquisition<'a> {
     }
 
     /// Awaits a statement that does not wait for a lock.
-    async fn query<T>(&self, query: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-        with_timeout(self.time_left_with_grace().min(RESPONSE_TIMEOUT), query).await
+    fn query<T>(
+        &self,
+        query: impl Future<Output = Result<T, Fault>>,
+    ) -> impl Future<Output = Result<T, Fault>> {
+        with_timeout(self.time_left_with_grace().min(RESPONSE_TIMEOUT), query)
     }
 
     /// How much longer the request can queue for a connection, and still has the time to open one.

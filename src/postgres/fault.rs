@@ -4,6 +4,7 @@ use crate::ErrorKind;
 use crate::config::without_verifier_prefix;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::ErrorClass;
+use futures_util::FutureExt;
 use std::error::Error;
 use std::io;
 use std::iter::successors;
@@ -139,12 +140,13 @@ pub(super) fn is_permanent(fault: &Fault) -> bool {
     fault.kind() == FaultKind::Replica || fault.kind().error_class() == ErrorClass::Permanent
 }
 
-pub(super) async fn with_timeout<T>(
+/// Not an `async fn`, whose future would contain `work` twice and be copied in each lock's cycle.
+pub(super) fn with_timeout<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, Fault>>,
-) -> Result<T, Fault> {
-    let result = tokio::time::timeout(limit, work).await;
-    result.unwrap_or_else(|_| Err(Fault::new(FaultKind::Timeout)))
+) -> impl Future<Output = Result<T, Fault>> {
+    let result = tokio::time::timeout(limit, work);
+    result.map(|result| result.unwrap_or_else(|_| Err(Fault::new(FaultKind::Timeout))))
 }
 
 fn causes(error: &tokio_postgres::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {

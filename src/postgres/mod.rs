@@ -36,6 +36,7 @@
 
 mod acquire;
 pub mod barriers;
+mod cleanups;
 mod fault;
 mod fence;
 #[cfg(any(test, fuzzing))]

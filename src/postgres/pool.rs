@@ -2,6 +2,7 @@
 //!
 //! Invariant: an idle session holds no lock. A session whose state is uncertain is closed.
 
+use super::cleanups::Cleanups;
 use super::fault::{error_kind, with_timeout};
 use super::key::LockId;
 use super::libpq::connect::Connector;
@@ -10,6 +11,7 @@ use super::locked;
 use super::logins::Logins;
 use super::queue::WaitQueues;
 use super::session::{Holder, RESPONSE_TIMEOUT, Session};
+use super::state::LockState;
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Fault, FaultKind, Keys};
@@ -18,26 +20,29 @@ use crate::sys::random::Tokens;
 use crate::sys::{OwnThread, clock, process};
 use crate::telemetry::{MasterHealth, Telemetry};
 use futures_util::FutureExt;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
-use tokio::sync::{SetOnce, oneshot, watch};
+use tokio::sync::{SetOnce, oneshot};
 use tokio::time::{sleep, timeout};
 
 /// The idle sessions that outlast a burst; kept small because a server has few connections.
 const MAX_IDLE: usize = 8;
 /// How long the others stay open.
 const SURPLUS_IDLE: Duration = Duration::from_millis(500);
-/// How often idle sessions are closed, and a queue that stands still gets another connection.
-const TICK: Duration = Duration::from_millis(250);
+/// How often idle sessions are closed, watchdogs start, and a queue that stands still gets another connection.
+pub(super) const TICK: Duration = Duration::from_millis(250);
 /// The limit until the server has been reached: enough to try, and within that of a small server.
 const INITIAL_LIMIT: usize = 8;
 
 /// A session that holds no lock, and whether it is a reused one.
 type Checkout = Result<(Arc<Session>, bool), Fault>;
+
+/// A held lock: its key, whether it is shared, and its number within the handle.
+pub(super) type Registration = (LockId, bool, u64);
 
 pub(super) struct Pool {
     pub(super) address: Arc<str>,
@@ -50,8 +55,8 @@ pub(super) struct Pool {
     /// The lookups of a lock's holders, with the latest result and when it arrived.
     lookups: WaitQueues<LockId, (Moment, Vec<Holder>)>,
     pub(super) telemetry: Arc<Telemetry>,
-    /// This handle's locks: the key, whether it is shared, and the backend's process id.
-    pub(super) holding: Mutex<BTreeSet<(LockId, bool, i32)>>,
+    /// This handle's locks. The value is present until the watchdog starts.
+    pub(super) holding: Mutex<BTreeMap<Registration, Option<Arc<LockState>>>>,
     pub(super) limit: Arc<Limit>,
     pub(super) has_explicit_limit: bool,
     has_exceeded_limit: AtomicBool,
@@ -68,8 +73,7 @@ pub(super) struct Pool {
     /// Requests join while `idle` is locked and empty, so none waits beside an idle session.
     logins: Mutex<Logins<Checkout>>,
     idle_timeout: Duration,
-    /// One entry for each cleanup in flight.
-    cleanups: watch::Sender<Vec<LockId>>,
+    cleanups: Cleanups,
     closed: SetOnce<()>,
     process: u32,
     thread: OwnThread,
@@ -104,7 +108,7 @@ impl Pool {
             idle: Mutex::default(),
             logins: Mutex::default(),
             idle_timeout,
-            cleanups: watch::Sender::default(),
+            cleanups: Cleanups::default(),
             closed: SetOnce::new(),
             process: process::id(),
             thread: OwnThread::start("quorumlock-pg")?,
@@ -139,13 +143,13 @@ impl Pool {
 
     /// Whether a lock of this handle conflicts with such a request.
     pub(super) fn blocks(&self, id: LockId, shared: bool) -> bool {
-        let conflicting = (id, false, i32::MIN)..=(id, !shared, i32::MAX);
+        let conflicting = (id, false, 0)..=(id, !shared, u64::MAX);
         locked(&self.holding).range(conflicting).next().is_some()
     }
 
     /// Whether this handle holds a read lock on `id`.
     pub(super) fn reads(&self, id: LockId) -> bool {
-        let readers = (id, true, i32::MIN)..=(id, true, i32::MAX);
+        let readers = (id, true, 0)..=(id, true, u64::MAX);
         locked(&self.holding).range(readers).next().is_some()
     }
 
@@ -168,6 +172,12 @@ impl Pool {
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.thread.runtime().spawn(task);
+    }
+
+    pub(super) fn start_watchdogs(&self) {
+        for state in locked(&self.holding).values_mut().filter_map(Option::take) {
+            self.spawn(state.watchdog());
+        }
     }
 
     /// Takes in whether the server answered an attempt.
@@ -238,13 +248,21 @@ impl Pool {
     }
 
     /// Takes in a new session, and what it shows about the server.
-    fn adopt(&self, session: Session, slot: Slot, took: Duration) -> Arc<Session> {
+    fn adopt(self: &Arc<Self>, session: Session, slot: Slot, took: Duration) -> Arc<Session> {
         if !self.has_explicit_limit {
             self.limit.set_default(session.max_connections);
         }
         *locked(&session.slot) = Some(slot);
         let mut shortest = locked(&self.connect_time);
         *shortest = Some(shortest.unwrap_or(took).min(took));
+        // A lock whose session ends must not wait for the next tick to report it.
+        let (pool, ended) = (Arc::downgrade(self), session.ended());
+        self.spawn(async move {
+            ended.await;
+            if let Some(pool) = pool.upgrade() {
+                pool.start_watchdogs();
+            }
+        });
         Arc::new(session)
     }
 
@@ -305,27 +323,15 @@ impl Pool {
         id: LockId,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.cleanups.send_modify(|all| all.push(id));
+        self.cleanups.begin(id);
         // This reference keeps the thread alive after the last handle is dropped.
         let pool = Arc::clone(self);
-        self.spawn(async move {
-            task.await;
-            pool.cleanups.send_modify(|all| {
-                if let Some(index) = all.iter().position(|other| *other == id) {
-                    all.swap_remove(index);
-                }
-            });
-        });
+        self.spawn(task.map(move |()| pool.cleanups.finish(id)));
     }
 
     /// Waits until no cleanup of this handle could make the server deny `id`.
     pub(super) async fn cleaned_up(&self, id: LockId) {
-        drop(
-            self.cleanups
-                .subscribe()
-                .wait_for(|all| !all.contains(&id))
-                .await,
-        );
+        self.cleanups.wait_until(|all| !all.contains(&id)).await;
     }
 
     /// Cleans up a session that was interrupted while requesting `id`, and may yet be granted it.
@@ -409,9 +415,10 @@ impl Pool {
         let deadline = clock::now().plus(limit);
         self.closed.set(()).unwrap_or(());
         self.discard_idle();
-        drop(timeout(limit, self.cleanups.subscribe().wait_for(Vec::is_empty)).await);
+        let finished = self.cleanups.wait_until(<[_]>::is_empty);
+        timeout(limit, finished).await.unwrap_or(());
         self.telemetry.emitted(clock::now().until(deadline)).await;
-        self.cleanups.borrow().len()
+        self.cleanups.count()
     }
 
     /// The error for the server's `answer`. A grant is an error only if it came too late.
@@ -457,6 +464,7 @@ async fn maintain(pool: Weak<Pool>) {
         let Some(pool) = pool.upgrade() else { return };
         last_sweep = pool.sweep(last_sweep);
         pool.limit.tick(TICK);
+        pool.start_watchdogs();
     }
 }
 

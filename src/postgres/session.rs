@@ -10,6 +10,7 @@ use super::limit::Slot;
 use super::locked;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::Moment;
+use futures_util::future::try_join_all;
 use futures_util::{FutureExt, StreamExt};
 use redis::io::tcp::socket2::Socket;
 use std::net::Shutdown;
@@ -25,7 +26,13 @@ use tokio_postgres::{AsyncMessage, Client, Row, Statement};
 /// The timeout for statements that do not wait for a lock.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-const SET_LABEL: &str = "set_config('application_name', $1, false)";
+/// The suffix and arguments of the advisory lock functions, and the parameter that follows them.
+const VARIANTS: [(&str, u8); 4] = [
+    ("($1)", 2),
+    ("_shared($1)", 2),
+    ("($1, $2)", 3),
+    ("_shared($1, $2)", 3),
+];
 
 pub(super) struct Session {
     pub(super) client: Client,
@@ -44,8 +51,8 @@ pub(super) struct Session {
     pub(super) unreplicated: Arc<AtomicBool>,
     /// Its share of the handle's limit, unless it is idle or closed.
     pub(super) slot: Mutex<Option<Slot>>,
-    /// Try and unlock for the commonest lock: an exclusive one on a single number.
-    pub(super) prepared: Option<(Statement, Statement)>,
+    /// Try and unlock for each of [`VARIANTS`].
+    pub(super) prepared: Vec<(Statement, Statement)>,
     /// The server has denied `pg_locks`. It would log each further try.
     hides_locks: AtomicBool,
     /// The TTL that the server's TCP timeouts were set for, and whether it accepted them.
@@ -106,7 +113,7 @@ impl Session {
             has_plpgsql: false,
             unreplicated: Arc::clone(&unreplicated),
             slot: Mutex::default(),
-            prepared: None,
+            prepared: Vec::new(),
             hides_locks: AtomicBool::new(false),
             tcp_timeouts: Mutex::default(),
             ended: ended.clone(),
@@ -158,24 +165,30 @@ impl Session {
         }
     }
 
-    pub(super) async fn prepare(&self) -> Result<(Statement, Statement), Fault> {
-        let lock = try_sql("pg_try_advisory_lock($2)");
-        let unlock = "SELECT pg_advisory_unlock($1)";
-        tokio::try_join!(self.client.prepare(&lock), self.client.prepare(unlock))
-            .map_err(from_postgres)
+    pub(super) async fn prepare(&self) -> Result<Vec<(Statement, Statement)>, Fault> {
+        let statements = VARIANTS.map(|(variant, label)| async move {
+            let lock = format!(
+                "SELECT CASE WHEN pg_try_advisory_lock{variant} \
+                 THEN set_config('application_name', ${label}, false) END IS NOT NULL"
+            );
+            let unlock = format!("SELECT pg_advisory_unlock{variant}");
+            tokio::try_join!(self.client.prepare(&lock), self.client.prepare(&unlock))
+        });
+        try_join_all(statements).await.map_err(from_postgres)
+    }
+
+    fn statements(&self, id: LockId, shared: bool) -> &(Statement, Statement) {
+        let is_pair = matches!(id, LockId::Pair(..));
+        &self.prepared[2 * usize::from(is_pair) + usize::from(shared)]
     }
 
     pub(super) async fn try_lock(&self, key: &ServerKey, shared: bool) -> Result<bool, Fault> {
-        if let (Some((statement, _)), LockId::One(number), false) = (&self.prepared, key.id, shared)
-        {
-            return first_column(
-                self.client
-                    .query_one(statement, &[&key.label, &number])
-                    .await,
-            );
-        }
-        let sql = try_sql(&key.id.call("pg_try_advisory_lock", shared));
-        first_column(self.row(&sql, &[&key.label]).await)
+        let (statement, _) = self.statements(key.id, shared);
+        let params: &[&(dyn ToSql + Sync)] = match &key.id {
+            LockId::One(number) => &[number, &key.label],
+            LockId::Pair(first, second) => &[first, second, &key.label],
+        };
+        first_column(self.client.query_one(statement, params).await)
     }
 
     /// Waits in the server's queue. Returns `false` after `limit`, or after `behind_readers` if
@@ -214,7 +227,10 @@ impl Session {
             );
         }
         let lock = key.id.call("pg_advisory_lock", shared);
-        let sql = format!("SELECT {SET_LABEL}, set_config('lock_timeout', {limit}, true), {lock}");
+        let sql = format!(
+            "SELECT set_config('application_name', $1, false), \
+             set_config('lock_timeout', {limit}, true), {lock}"
+        );
         match self.row(&sql, &[&key.label]).await {
             Ok(_) => Ok(true),
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Ok(false),
@@ -224,11 +240,12 @@ impl Session {
 
     /// Returns whether the session held the lock.
     pub(super) async fn unlock(&self, id: LockId, shared: bool) -> Result<bool, Fault> {
-        if let (Some((_, statement)), LockId::One(number), false) = (&self.prepared, id, shared) {
-            return first_column(self.client.query_one(statement, &[&number]).await);
-        }
-        let sql = format!("SELECT {}", id.call("pg_advisory_unlock", shared));
-        first_column(self.row(&sql, &[]).await)
+        let (_, statement) = self.statements(id, shared);
+        let params: &[&(dyn ToSql + Sync)] = match &id {
+            LockId::One(number) => &[number],
+            LockId::Pair(first, second) => &[first, second],
+        };
+        first_column(self.client.query_one(statement, params).await)
     }
 
     pub(super) async fn unlock_all(&self) -> Result<(), Fault> {
@@ -286,8 +303,10 @@ impl Session {
         self.ended.borrow().clone()
     }
 
-    pub(super) async fn ended(&self) {
-        drop(self.ended.subscribe().wait_for(Option::is_some).await);
+    /// Completes when the connection ends or the session is dropped.
+    pub(super) fn ended(&self) -> impl Future<Output = ()> + use<> {
+        let mut ended = self.ended.subscribe();
+        async move { drop(ended.wait_for(Option::is_some).await) }
     }
 
     /// Closes the connection now, even if other processes have duplicates of its socket.
@@ -302,16 +321,13 @@ impl Session {
                 .iter()
                 .map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)),
         );
-        self.client.query_typed_one(sql, &params).await
+        // Boxed to keep the futures of an uncontended lock small.
+        Box::pin(self.client.query_typed_one(sql, &params)).await
     }
 }
 
 fn first_column(row: Result<Row, tokio_postgres::Error>) -> Result<bool, Fault> {
     row.and_then(|row| row.try_get(0)).map_err(from_postgres)
-}
-
-fn try_sql(call: &str) -> String {
-    format!("SELECT CASE WHEN {call} THEN {SET_LABEL} END IS NOT NULL")
 }
 
 /// The query for a lock's holders and waiters.

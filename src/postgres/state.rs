@@ -7,7 +7,7 @@
 use super::fault::with_timeout;
 use super::key::LockId;
 use super::locked;
-use super::pool::Pool;
+use super::pool::{Pool, Registration, TICK};
 use super::session::{RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
@@ -42,16 +42,22 @@ pub(super) struct LockState {
 }
 
 impl LockState {
-    /// Registers the lock with its handle and starts its watchdog.
+    /// Registers the lock with its handle. Most locks end before they need a watchdog, so it starts at
+    /// the pool's next tick, unless it has work before then.
     pub(super) fn start(self) -> Arc<Self> {
         let state = Arc::new(self);
-        locked(&state.pool.holding).insert(state.registration());
-        state.pool.spawn(Arc::clone(&state).watchdog());
+        let pool = &state.pool;
+        locked(&pool.holding).insert(state.registration(), Some(Arc::clone(&state)));
+        // Checked after registering, so that either this or the pool sees the session end.
+        let after_tick = state.current().clone().poll(clock::now().plus(2 * TICK));
+        if !matches!(after_tick, HoldAction::WaitUntil(_)) {
+            pool.start_watchdogs();
+        }
         state
     }
 
-    fn registration(&self) -> (LockId, bool, i32) {
-        (self.id, self.shared, self.session.pid)
+    fn registration(&self) -> Registration {
+        (self.id, self.shared, self.trace.number())
     }
 
     /// The lease, brought up to date with the connection and the clock.
@@ -118,7 +124,7 @@ impl LockState {
         }
     }
 
-    async fn watchdog(self: Arc<Self>) {
+    pub(super) async fn watchdog(self: Arc<Self>) {
         loop {
             let action = self.current().poll(clock::now());
             match action {

@@ -451,3 +451,20 @@ async fn each_new_connection_asks_the_credentials_provider() {
     let _third = locks.lock(3).try_acquire().await.unwrap();
     assert_eq!(first.release().await.unwrap(), Released::WasOurs);
 }
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn each_prepared_statement_takes_and_releases_its_own_kind() {
+    let (database, locks) = locks().await;
+    let held = "SELECT classid, objid, objsubid, mode FROM pg_locks WHERE locktype = 'advisory' \
+                AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
+    for (request, expected) in [
+        (locks.lock(7), "0|7|1|ExclusiveLock"),
+        (locks.lock(7).shared(), "0|7|1|ShareLock"),
+        (locks.lock((5, 7)), "5|7|2|ExclusiveLock"),
+        (locks.lock((5, 7)).shared(), "5|7|2|ShareLock"),
+    ] {
+        let seen = request.run(async |_| database.sql(held).unwrap()).await;
+        assert_eq!(seen.unwrap(), expected);
+    }
+}

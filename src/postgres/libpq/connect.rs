@@ -215,7 +215,7 @@ impl Connector {
         );
         session.max_connections = max_connections;
         session.has_plpgsql = has_plpgsql == Some(true);
-        session.prepared = Some(prepared?);
+        session.prepared = prepared?;
         required.map_err(from_postgres)
     }
 }

@@ -1,0 +1,41 @@
+//! The releases and rollbacks in flight, for which closing and new requests for their locks wait.
+
+use super::key::LockId;
+use super::locked;
+use std::sync::Mutex;
+use tokio::sync::Notify;
+
+#[derive(Default)]
+pub(super) struct Cleanups {
+    ids: Mutex<Vec<LockId>>,
+    finished: Notify,
+}
+
+impl Cleanups {
+    pub(super) fn begin(&self, id: LockId) {
+        locked(&self.ids).push(id);
+    }
+
+    pub(super) fn finish(&self, id: LockId) {
+        let mut ids = locked(&self.ids);
+        if let Some(index) = ids.iter().position(|other| *other == id) {
+            ids.swap_remove(index);
+        }
+        drop(ids);
+        self.finished.notify_waiters();
+    }
+
+    pub(super) fn count(&self) -> usize {
+        locked(&self.ids).len()
+    }
+
+    pub(super) async fn wait_until(&self, condition: impl Fn(&[LockId]) -> bool) {
+        loop {
+            let finished = self.finished.notified();
+            if condition(&locked(&self.ids)) {
+                return;
+            }
+            finished.await;
+        }
+    }
+}
