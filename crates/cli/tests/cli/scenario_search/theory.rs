@@ -23,9 +23,10 @@ use Harm::{Both, Charges, Holders, NotRed, Other, Safe};
 
 /// A lost key gives two holders, and an expiry allows a late write. Strict quarantine and fsync cure
 /// restarts. Only the account can prevent the second charge. A periodic job is also repeated whenever
-/// its success is not recorded.
+/// its success is not recorded. With drift beyond the allowance, keys that are not extended expire
+/// while their holder relies on them.
 #[rustfmt::skip]
-const THEORY: [(&str, [Harm; 5]); 14] = [
+const THEORY: [(&str, [Harm; 5]); 18] = [
     ("lock=redlock",                      [Safe,    Safe,    Both,    Charges, Both]),
     ("lock=quorumlock",                   [Safe,    Safe,    Both,    Charges, Both]),
     ("fencing=on",                        [Safe,    Safe,    Holders, Safe,    Holders]),
@@ -37,6 +38,10 @@ const THEORY: [(&str, [Harm; 5]); 14] = [
     ("check-idempotency-key=on",          [Safe,    Safe,    Holders, Other,   Holders]),
     ("lock=redlock persistence=everysec", [Safe,    Safe,    Both,    Charges, Both]),
     ("lock=redlock persistence=always",   [Safe,    Safe,    Safe,    Charges, Both]),
+    ("drift=0.5%",                        [Safe,    Safe,    Both,    Charges, Both]),
+    ("drift=10% watchdog=on",             [Both,    Safe,    Both,    Both,    Both]),
+    ("drift=10% watchdog=on fencing=on",  [Holders, Safe,    Holders, Holders, Holders]),
+    ("b.drift=-10% watchdog=on",          [Both,    Safe,    Both,    Both,    Both]),
     ("once-per=2m",                       [Charges, Charges, Both,   Charges, Both]),
     ("lock=set-nx-px-token watchdog=on",  [Both,    Safe,    Both,    Both,    Both]),
     ("lock=setnx-token",                  [Safe,    NotRed,  Both,    Safe,    Safe]),
@@ -77,6 +82,15 @@ fn the_search_agrees_with_a_sample_of_the_theory() {
     let wrong = cases.flat_map(|((design, masters), style)| contradictions(design, masters, style));
     let wrong = Vec::from_iter(wrong);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// The work must end between the keys' expiry and the end of the validity, whichever client holds.
+#[test]
+fn with_drift_one_cut_charges_twice() {
+    for design in ["drift=10%", "b.drift=-10%", "drift=2% lock=redlock"] {
+        let wrong = contradictions((design, [Both, Safe, Both, Both, Both]), 5, STYLES[4]);
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    }
 }
 
 fn check_every_design(style: &str) {

@@ -25,16 +25,36 @@ pub(super) enum Opening {
     Expiry,
 }
 
+/// The client that has the lock first, and the others in the order of their arrival.
+#[derive(Clone)]
+pub(super) struct Roles {
+    pub(super) holder: u8,
+    pub(super) rivals: Vec<u8>,
+}
+
 impl Variations<'_> {
-    /// Adds to `changes` those that start all clients but `holder` at an opening.
+    /// Every pair of a holder and a first rival, since the clients' settings may differ. Each client
+    /// is the holder once before any is again, in the order of their starts.
+    pub(super) fn roles(&self) -> impl Iterator<Item = Roles> {
+        let mut clients = Vec::from_iter(0..self.file.size().clients);
+        clients.sort_by_key(|client| self.plan_of(*client).starts);
+        let count = clients.len();
+        (0..(count * count.saturating_sub(1)).max(count)).map(move |index| {
+            let mut rivals = clients.clone();
+            let holder = rivals.remove(index % count);
+            rivals.rotate_left(index / count);
+            Roles { holder, rivals }
+        })
+    }
+
+    /// Adds to `changes` those that start the rivals at an opening.
     pub(super) fn aim(
         &self,
         mut changes: Vec<String>,
-        holder: u8,
+        roles: &Roles,
         opening: Opening,
     ) -> Vec<String> {
-        let rivals = self.rivals_of(holder);
-        let Some(run) = self.rehearse(&changes, &rivals) else {
+        let Some(run) = self.rehearse(&changes, &roles.rivals) else {
             return changes;
         };
         let events = || run.history.events.iter();
@@ -58,7 +78,7 @@ impl Variations<'_> {
                 .filter_map(|event| self.expiry(event))
                 .fold(at, Time::max);
         }
-        for rival in rivals {
+        for &rival in &roles.rivals {
             changes.extend(self.arrival(rival, at, is_restart(fault)));
             // Rivals that arrive together could split the vote, and all give up.
             at = at.plus(latency * 12 + TICK);
@@ -85,20 +105,13 @@ impl Variations<'_> {
         self.arrival(rival, draws.one_of(&moments), draws.happens(500))
     }
 
-    /// When the first write of `holder` arrives, if it has no rival.
-    pub(super) fn first_write(&self, changes: &[String], holder: u8) -> Option<Duration> {
-        let events = self
-            .rehearse(changes, &self.rivals_of(holder))?
-            .history
-            .events;
+    /// When the first write of the holder arrives, if it has no rival.
+    pub(super) fn first_write(&self, changes: &[String], roles: &Roles) -> Option<Duration> {
+        let events = self.rehearse(changes, &roles.rivals)?.history.events;
         let write = events
             .iter()
             .find(|event| matches!(event.what, EventKind::Charged { .. }))?;
         Some(write.at.since(Time::ZERO))
-    }
-
-    pub(super) fn rivals_of(&self, holder: u8) -> Vec<u8> {
-        Vec::from_iter((0..self.file.size().clients).filter(|one| *one != holder))
     }
 
     fn rehearse(&self, changes: &[String], rivals: &[u8]) -> Option<Outcome> {

@@ -88,7 +88,7 @@ pub struct Examination {
     pub class: FaultClass,
     /// The verdict for all [safety claims](Claim::SAFETY) together.
     pub verdict: Verdict,
-    /// What was survived, what breaks, or why that is unknown.
+    /// What was tried in vain, what breaks, or why that is unknown.
     pub description: String,
     /// Present if the verdict is `Broken`.
     pub counterexample: Option<Counterexample>,
@@ -162,9 +162,7 @@ impl ScenarioFile {
         let counts = |found: Found| Claim::SAFETY.iter().map(move |claim| found.of(*claim));
         while SEPARATE.iter().any(|claim| found.of(*claim).broken == 0) && goes_on(&found) {
             let seed = found.histories;
-            let outcome = variations
-                .vary(&variations.draw(seed))
-                .map(|file| file.run());
+            let outcome = variations.trial(seed).map(|trial| trial.outcome);
             let result = outcome.map(|outcome| (outcome.history.events.len(), outcome.findings));
             let (events, findings) = result.unwrap_or_default();
             found.note(seed, events, &findings);
@@ -188,7 +186,7 @@ impl ScenarioFile {
                 Verdict::Unknown,
                 "No variation tested a safety claim to its end.".to_owned(),
             ),
-            None => (Verdict::Upheld, survived(class, is_bare, &found)),
+            None => (Verdict::Upheld, nothing_found(class, is_bare, &found)),
         };
         Examination {
             class,
@@ -202,7 +200,7 @@ impl ScenarioFile {
     }
 }
 
-fn survived(class: FaultClass, is_bare: bool, found: &Found) -> String {
+fn nothing_found(class: FaultClass, is_bare: bool, found: &Found) -> String {
     let faults = match class {
         FaultClass::Own if is_bare => "other timings without a fault",
         FaultClass::Own => "its faults at other times, and cut links",
@@ -212,8 +210,10 @@ fn survived(class: FaultClass, is_bare: bool, found: &Found) -> String {
         FaultClass::Pause => "pauses and delayed writes",
         FaultClass::ClockJump => "steps of the masters' clocks",
     };
-    match found.cut_short() {
-        0 => format!("Survived {faults}."),
-        count => format!("Survived {faults}; {count} runs reached a limit and uphold nothing."),
-    }
+    let limited = match found.cut_short() {
+        0 => String::new(),
+        1 => "; 1 run reached a limit and upholds nothing".to_owned(),
+        count => format!("; {count} runs reached a limit and uphold nothing"),
+    };
+    format!("No violation found with {faults}{limited}.")
 }

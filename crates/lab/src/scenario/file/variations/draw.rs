@@ -5,7 +5,7 @@
 //! key is enough for a second holder. Random cuts rarely produce one.
 
 use super::super::values::HOUR;
-use super::aim::Opening;
+use super::aim::{Opening, Roles};
 use super::{FaultClass, Override, Variations};
 use crate::history;
 use crate::plan::{ClientPlan, FOREVER, LockStrategy};
@@ -32,7 +32,6 @@ impl Variations<'_> {
 
     /// The planned variation with this index, if there are so many.
     fn planned(&self, index: usize) -> Option<Groups> {
-        let (holder, plan) = self.clients().min_by_key(|(_, plan)| plan.starts)?;
         let bare_quorum = |index| Some(vec![self.cut(*self.bare_quorums().get(index)?)]);
         let changes = match self.class {
             FaultClass::Own if index == 0 => Vec::new(),
@@ -40,28 +39,39 @@ impl Variations<'_> {
             // Every second seed is random, so that a short search has both.
             FaultClass::Own if !index.is_multiple_of(2) => bare_quorum(index / 2)?,
             FaultClass::Network if index.is_multiple_of(2) => bare_quorum(index / 2)?,
-            FaultClass::Own if index == 2 => self.aim(Vec::new(), holder, Opening::Expiry),
-            FaultClass::Own if index == 4 => self.aim(Vec::new(), holder, Opening::Fault),
-            // The holder works beyond its lock, or finishes and cannot tell the masters.
-            FaultClass::Network if index == 1 || index == 3 => {
-                let ttl = self.file.setting.ttl;
-                let work = if index == 1 { ttl * 3 / 2 } else { ttl / 10 };
-                let mut changes = self.prepare(holder, work);
-                changes.push(self.isolate(holder, plan));
-                self.aim(changes, holder, Opening::Expiry)
+            FaultClass::Own => {
+                let (roles, opening) =
+                    self.turn(index / 2 - 1, &[Opening::Expiry, Opening::Fault])?;
+                self.aim(Vec::new(), &roles, opening)
             }
-            FaultClass::Own | FaultClass::Network => return None,
-            FaultClass::ClientCrash => self.crash(holder, index)?,
+            // The holder works beyond its lock, or finishes and cannot tell the masters.
+            FaultClass::Network => {
+                let ttl = self.file.setting.ttl;
+                let (roles, work) = self.turn(index / 2, &[ttl * 3 / 2, ttl / 10])?;
+                let mut changes = self.prepare(roles.holder, work);
+                changes.push(self.isolate(roles.holder));
+                self.aim(changes, &roles, Opening::Expiry)
+            }
+            FaultClass::ClientCrash => self.crash(index)?,
             FaultClass::Pause => self.stall(index)?,
             FaultClass::Restart | FaultClass::ClockJump => {
-                let mut losses = self.clients().flat_map(|(client, plan)| {
-                    (1..=plan.list.len() + 1).map(move |count| (client, plan, count))
+                let mut losses = self.roles().flat_map(|roles| {
+                    let most = self.plan_of(roles.holder).list.len() + 1;
+                    (1..=most).map(move |count| (roles.clone(), count))
                 });
-                let (holder, plan, count) = losses.nth(index)?;
-                self.lose_keys(holder, plan, count)
+                let (roles, count) = losses.nth(index)?;
+                self.lose_keys(&roles, count)
             }
         };
         Some(changes.into_iter().map(|change| vec![change]).collect())
+    }
+
+    /// The combination of roles and one of `ways` with this index, if there are so many.
+    fn turn<T: Copy>(&self, index: usize, ways: &[T]) -> Option<(Roles, T)> {
+        Some((
+            self.roles().nth(index / ways.len())?,
+            ways[index % ways.len()],
+        ))
     }
 
     /// Connects `holder` in time and gives it this much work, and the others a short job.
@@ -79,22 +89,22 @@ impl Variations<'_> {
             .collect()
     }
 
-    /// Crashes `holder` at each stage of its job in turn.
-    fn crash(&self, holder: u8, index: usize) -> Option<Vec<String>> {
-        const EVENTS: [&str; 3] = ["holds", "granted 1", "checks"];
-        let a = history::name(holder);
-        let mut changes = self.prepare(holder, self.file.setting.ttl / 10);
-        let (trigger, opening) = if index == EVENTS.len() {
-            let at = self.first_write(&changes, holder)?.as_micros();
-            (format!(r#"at="{at}us""#), Opening::Expiry)
+    /// Crashes the holder at each stage of its job in turn, and last at its write.
+    fn crash(&self, index: usize) -> Option<Vec<String>> {
+        let (roles, event) = self.turn(
+            index,
+            &[Some("holds"), Some("granted 1"), Some("checks"), None],
+        )?;
+        let a = history::name(roles.holder);
+        let mut changes = self.prepare(roles.holder, self.file.setting.ttl / 10);
+        let (trigger, opening) = if let Some(event) = event {
+            (format!(r#"when="{a} {event}""#), Opening::Fault)
         } else {
-            (
-                format!(r#"when="{a} {}""#, EVENTS.get(index)?),
-                Opening::Fault,
-            )
+            let at = self.first_write(&changes, &roles)?.as_micros();
+            (format!(r#"at="{at}us""#), Opening::Expiry)
         };
         changes.push(format!(r#"fault={{kind="crash",client="{a}",{trigger}}}"#));
-        Some(self.aim(changes, holder, opening))
+        Some(self.aim(changes, &roles, opening))
     }
 
     /// The trigger for the start of a holder's work. A periodic job first consults the masters.
@@ -110,14 +120,15 @@ impl Variations<'_> {
     }
 
     /// Cuts a holder off from all its masters until its keys have expired.
-    fn isolate(&self, holder: u8, plan: &ClientPlan) -> String {
+    fn isolate(&self, holder: u8) -> String {
+        let plan = self.plan_of(holder);
         let (a, masters) = (history::name(holder), names(set_of(plan.list.iter())));
         let long = millis(self.file.setting.longest_ttl * 2);
         let when = self.when_working(holder);
         format!(r#"fault={{kind="cut",client="{a}",master={masters},for="{long}",{when}}}"#)
     }
 
-    /// Stalls each client in turn beyond the TTL, since the first may be a reader.
+    /// Stalls the holder beyond the TTL.
     fn stall(&self, index: usize) -> Option<Vec<String>> {
         const WAYS: [&[(&str, &str)]; 5] = [
             &[("pause", "checks")],
@@ -128,26 +139,27 @@ impl Variations<'_> {
             // A client then repeats its own job, which needs no rival.
             &[("delay-write", "holds"), ("pause", "checks")],
         ];
-        let (client, _) = self.clients().nth(index / WAYS.len())?;
-        let (a, ttl) = (history::name(client), self.file.setting.ttl);
-        let mut changes = self.prepare(client, ttl / 10);
+        let (roles, faults) = self.turn(index, &WAYS)?;
+        let (a, ttl) = (history::name(roles.holder), self.file.setting.ttl);
+        let mut changes = self.prepare(roles.holder, ttl / 10);
         let long = if index % WAYS.len() == 1 {
-            let rivals = self.rivals_of(client).into_iter().map(history::name);
+            let rivals = roles.rivals.iter().copied().map(history::name);
             changes.extend(rivals.map(|b| format!("{b}.work={}", millis(ttl * 4 / 5))));
             millis(ttl * 5 / 4)
         } else {
             millis(self.file.setting.longest_ttl * 2)
         };
-        changes.extend(WAYS[index % WAYS.len()].iter().map(|(kind, event)| {
+        changes.extend(faults.iter().map(|(kind, event)| {
             format!(r#"fault={{kind="{kind}",client="{a}",for="{long}",when="{a} {event}"}}"#)
         }));
-        Some(self.aim(changes, client, Opening::Expiry))
+        Some(self.aim(changes, &roles, Opening::Expiry))
     }
 
     /// The first `count` masters lose the key of a holder with a bare quorum, and the others arrive.
     /// Beyond its list, which may lack some, all masters lose their keys, and the holder cannot
     /// reach them to start a quarantine.
-    fn lose_keys(&self, holder: u8, plan: &ClientPlan, count: usize) -> Vec<String> {
+    fn lose_keys(&self, roles: &Roles, count: usize) -> Vec<String> {
+        let (holder, plan) = (roles.holder, self.plan_of(roles.holder));
         let (when, ttl) = (self.when_working(holder), self.file.setting.ttl);
         let mut changes = self.prepare(holder, ttl * 4 / 5);
         let masters = if count <= plan.list.len() {
@@ -156,7 +168,7 @@ impl Variations<'_> {
             changes.extend(bare.map(|bare| self.cut(bare)));
             names(set_of(plan.list.iter().take(count)))
         } else {
-            changes.push(self.isolate(holder, plan));
+            changes.push(self.isolate(holder));
             names(set_of(0..self.file.size().masters))
         };
         let keys = match self.class {
@@ -167,7 +179,7 @@ impl Variations<'_> {
             ),
         };
         changes.push(format!(r#"fault={{{keys},master={masters},{when}}}"#));
-        self.aim(changes, holder, Opening::Fault)
+        self.aim(changes, roles, Opening::Fault)
     }
 
     fn random(&self, seed: u64) -> Groups {
@@ -272,10 +284,14 @@ impl Variations<'_> {
 
     /// Cuts a client off from a set of masters, from the start until after its first job.
     fn cut(&self, (client, masters): (u8, u64)) -> String {
-        let plan = &self.file.clients[usize::from(client)].plan;
+        let plan = self.plan_of(client);
         let length = millis(plan.starts + plan.work + self.file.setting.ttl * 2);
         let (a, masters) = (history::name(client), names(masters));
         format!(r#"fault={{kind="cut",client="{a}",master={masters},for="{length}"}}"#)
+    }
+
+    pub(super) fn plan_of(&self, client: u8) -> &ClientPlan {
+        &self.file.clients[usize::from(client)].plan
     }
 
     fn clients(&self) -> impl Iterator<Item = (u8, &ClientPlan)> {

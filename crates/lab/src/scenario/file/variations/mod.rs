@@ -1,11 +1,12 @@
 //! Searches one scenario's neighbourhood: the same settings under other timings and faults.
 //!
 //! A variation is a list of overrides, so every counterexample can be replayed with `--set`.
-//! `draw` generates them, `aim` times their rivals, and `class` gives a verdict for one kind of fault
-//! at a time.
+//! `draw` generates them, `aim` times their rivals, `deadline` their holders' work, and `class` gives
+//! a verdict for one kind of fault at a time.
 
 mod aim;
 mod class;
+mod deadline;
 mod draw;
 
 pub use self::class::{ClaimResult, Examination, FaultClass};
@@ -71,7 +72,7 @@ impl<'a> Variations<'a> {
     ) -> Found {
         let stops_at = if stops { Claim::SAFETY } else { &[] };
         let simulate = |seed, history: &mut History, _: &mut _| {
-            let outcome = self.vary(&self.draw(seed)).map(|file| file.run());
+            let outcome = self.trial(seed).map(|trial| trial.outcome);
             let result = outcome.map(|outcome| (outcome.history, outcome.findings));
             // A variation beyond the format's limits tests nothing.
             let findings: Findings;
@@ -99,7 +100,7 @@ impl<'a> Variations<'a> {
 
     fn shrink(&self, seed: u64, claim: Claim) -> Option<Counterexample> {
         let breaks = |findings: Findings| findings.broken(claim).is_some();
-        let mut groups = self.draw(seed);
+        let mut groups = self.trial(seed)?.groups;
         let without =
             |groups: &[Vec<Override>], index| [&groups[..index], &groups[index + 1..]].concat();
         while let Some(fewer) =
