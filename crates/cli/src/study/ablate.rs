@@ -41,10 +41,11 @@ pub(super) fn ablate(args: &AblateArgs) -> Result<Answer, Failure> {
     }
     if !all_found {
         let seeds = args.seeds;
+        let histories = if seeds == 1 { "history" } else { "histories" };
         line(
             &mut text,
             &format!(
-                "\nSome rules caused no violation in {seeds} histories, so the exit status is 1. \
+                "\nSome rules caused no violation in {seeds} {histories}, so the exit status is 1. \
                  Some violations take thousands of histories to find: increase --seeds."
             ),
         );

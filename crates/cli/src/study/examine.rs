@@ -4,13 +4,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorumlock_lab::claims::Verdict;
-use quorumlock_lab::scenario::{
-    ClaimResult, Counterexample, Examination, FaultClass, Override, ScenarioFile,
-};
+use quorumlock_lab::scenario::{Counterexample, Examination, FaultClass, Override, ScenarioFile};
 use quorumlock_lab::search::Found;
 use serde_json::{Value, json};
 
-use super::options::as_arguments;
+use super::portable::rows::{SEEDS, add_counterexample, answer, to_json};
+use super::portable::text::as_arguments;
 use super::progress::Progress;
 use super::run::{format_report, line};
 use super::search::{counts, with_counterexample};
@@ -20,8 +19,6 @@ use crate::args::study::SearchArgs;
 use crate::failure::Failure;
 use crate::render::Answer;
 
-/// The default number of variations for each kind of fault.
-pub(super) const SEEDS: u64 = 5_000;
 /// By default a kind also ends after this many events, about a second's work, so that a scenario with
 /// long runs is answered as quickly.
 const EVENTS: u64 = 10_000_000;
@@ -114,15 +111,6 @@ fn report_row(row: &Examination, subject: &str, text: &mut String) -> Value {
     to_json(row, "replay", |example| run_command(subject, example))
 }
 
-fn answer(result: &ClaimResult) -> String {
-    let answer = match result.verdict {
-        Verdict::Broken => "yes",
-        Verdict::Upheld => "no",
-        Verdict::Unknown => "unknown",
-    };
-    format!("{}: {answer}.", result.label)
-}
-
 fn run_command(subject: &str, example: &Counterexample) -> String {
     format!(
         "quorumlock study run {subject}{}",
@@ -160,44 +148,4 @@ pub(super) fn common(lists: impl Iterator<Item = Vec<&'static str>>) -> Vec<&'st
         common
     });
     common.unwrap_or_default()
-}
-
-/// A row as JSON. Each counterexample has a field `key` with the means to `open` it.
-pub(super) fn to_json(
-    row: &Examination,
-    key: &str,
-    open: impl Fn(&Counterexample) -> String,
-) -> Value {
-    let with = |mut json: Value, example: &Option<Counterexample>| {
-        if let Some(example) = example {
-            add_counterexample(&mut json, example);
-            json[key] = json!(open(example));
-        }
-        json
-    };
-    let claims = row.claims.iter().map(|one| {
-        let json = json!({
-            "claim": one.claim.name(),
-            "verdict": one.verdict.to_string(),
-            "text": answer(one),
-        });
-        with(json, &one.counterexample)
-    });
-    let json = json!({
-        "kind": row.class.name(),
-        "verdict": row.verdict.to_string(),
-        "description": row.description,
-        "histories": row.found.histories,
-        "cut_short": row.found.cut_short(),
-        "not_tried": row.not_tried,
-        "claims": Vec::from_iter(claims),
-    });
-    with(json, &row.counterexample)
-}
-
-fn add_counterexample(json: &mut Value, example: &Counterexample) {
-    json["seed"] = json!(example.seed);
-    json["broken"] = json!(example.claim.name());
-    json["changes"] = example.changes.iter().map(ToString::to_string).collect();
-    json["fingerprint"] = json!(format!("{:016x}", example.file.run().history.fingerprint()));
 }

@@ -8,6 +8,7 @@ mod history;
 mod kinds;
 mod options;
 mod playground;
+mod portable;
 mod progress;
 mod real;
 mod run;
@@ -109,22 +110,11 @@ fn with_file(
     }
 }
 
-/// The error for an unknown name, with the closest match and the valid names.
+/// The error for an unknown name.
 fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> Failure {
-    let names: Vec<&str> = names.collect();
-    let similarity = |other: &str| strsim::normalized_damerau_levenshtein(name, other);
-    let closest = names
-        .iter()
-        .copied()
-        .max_by(|one, other| similarity(one).total_cmp(&similarity(other)));
-    let meant = closest.filter(|closest| similarity(closest) > 0.6);
-    let meant = meant.map_or(String::new(), |meant| format!(" Did you mean '{meant}'?"));
-    // The scenarios are too many for a message.
-    let choices = if what.ends_with("scenario") {
-        "`quorumlock study list` prints the names".to_owned()
-    } else {
-        format!("possible values: {}", names.join(", "))
-    };
-    let name = names::show(name.as_bytes());
-    Failure::bad_input(format!("unknown {what} '{name}'; {choices}.{meant}"))
+    Failure::bad_input(portable::text::unknown(
+        what,
+        &names::show(name.as_bytes()),
+        names,
+    ))
 }

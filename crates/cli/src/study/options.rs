@@ -1,7 +1,5 @@
 //! Turns `--set` and the global options into overrides. An option without effect gives a warning.
 
-use std::borrow::Cow;
-
 use quorumlock::Restarts;
 use quorumlock_lab::scenario::{FileError, Override};
 
@@ -85,25 +83,4 @@ fn given(globals: &Globals) -> Vec<(&'static str, Option<String>)> {
             .filter_map(|(name, is_given)| is_given.then_some((name, None))),
     );
     given
-}
-
-/// The overrides as arguments of a replay command.
-pub(super) fn as_arguments(changes: &[Override]) -> String {
-    let argument = |change: &Override| format!(" --set {}", shell_word(&change.to_string()));
-    changes.iter().map(argument).collect()
-}
-
-/// Quotes a word for a POSIX shell, if necessary.
-pub(super) fn shell_word(word: &str) -> Cow<'_, str> {
-    if word
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "-_=./%,".contains(c))
-    {
-        return word.into();
-    }
-    format!(
-        "'{}'",
-        crate::sanitize::escape_controls(word).replace('\'', r"'\''")
-    )
-    .into()
 }

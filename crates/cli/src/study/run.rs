@@ -14,7 +14,8 @@ use quorumlock_lab::real;
 use quorumlock_lab::scenario::{self, Outcome, Override, ScenarioFile};
 use serde_json::{Value, json};
 
-use super::options::{as_arguments, shell_word};
+use super::portable::playground::scenarios;
+use super::portable::text::{as_arguments, shell_word};
 use super::{unknown, verdict, with_page};
 use crate::args::study::{RunArgs, ScenarioArgs};
 use crate::exit::Exit;
@@ -38,8 +39,9 @@ pub(super) fn list() -> Answer {
         &mut text,
         "\n* also runs on real servers, with `study real`",
     );
-    let json = scenario::files().map(|(name, family, file)| {
-        json!({ "name": name, "family": family, "title": file.title, "twin": file.twin, "real": can_be_real(name) })
+    let json = scenarios().map(|(name, mut json)| {
+        json["real"] = json!(can_be_real(name));
+        json
     });
     Answer {
         text,

@@ -15,7 +15,7 @@ use quorumlock_lab::search::shrink::{Shrunk, shrink};
 use quorumlock_lab::search::{FAULTS, Found, Plans, Search, World, not_tried};
 use serde_json::{Value, json};
 
-use super::options::as_arguments;
+use super::portable::text::as_arguments;
 use super::progress::Progress;
 use super::run::{line, messages};
 use super::{not_tried_line, threads, unknown, verdict, with_file, with_page};

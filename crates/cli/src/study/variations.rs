@@ -11,7 +11,7 @@ use quorumlock_lab::scenario::{Override, ScenarioFile, Variations};
 use quorumlock_lab::search::Found;
 use serde_json::json;
 
-use super::options::{as_arguments, shell_word};
+use super::portable::text::{as_arguments, shell_word};
 use super::progress::Progress;
 use super::run::{format_report, is_scenario, line, load, names};
 use super::search::{counts, table, with_counterexample};
@@ -25,12 +25,17 @@ const DEFAULT_SWEEP: &str = "ttl=100ms,200ms,500ms,1s,2s,5s,10s,20s";
 
 /// The closing sentence of a search that found no counterexample.
 fn conclusion(histories: u64, is_tested: bool) -> String {
+    let variations = if histories == 1 {
+        "variation"
+    } else {
+        "variations"
+    };
     match is_tested {
-        true => {
-            format!("No safety violation in {histories} variations. That is evidence, not a proof.")
-        }
+        true => format!(
+            "No safety violation in {histories} {variations}. That is evidence, not a proof."
+        ),
         false => {
-            format!("Unknown: none of {histories} variations tested a safety claim to its end.")
+            format!("Unknown: none of {histories} {variations} tested a safety claim to its end.")
         }
     }
 }

@@ -80,7 +80,7 @@ fn a_red_row_answers_for_the_lock_and_the_payment_and_is_saved_under_its_own_tit
     let answers = said
         .expect(1)
         .out
-        .matches("Two holders: yes. Charged twice: no.");
+        .matches("Two holders: yes. Charged twice: not found.");
     assert_eq!(answers.count(), 2, "{said:?}");
     let run = study(&format!("run {}", file.display()));
     let out = &run.expect(0).out;

@@ -3,8 +3,6 @@
 //! It listens on loopback, keeps no state and reads no files. Checking `Host` defeats DNS rebinding,
 //! and checking `Origin` keeps other sites from using it. Simulations run one at a time.
 
-mod simulate;
-
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -17,11 +15,12 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use quorumlock_lab::page::{SCRIPT, STYLE};
-use quorumlock_lab::scenario::ScenarioFile;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
+use super::portable::playground::{MAX_REQUEST, search, simulate};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::{self, Answer};
@@ -29,8 +28,6 @@ use crate::render::{self, Answer};
 const MAX_CONNECTIONS: usize = 64;
 /// Browsers send the cookies of every other server on `localhost` too.
 const MAX_HEAD: usize = 64 * 1024;
-/// A scenario file in a JSON string, and its overrides.
-const MAX_BODY: usize = 2 * ScenarioFile::MAX_BYTES;
 /// The lifetime of a connection, which carries one request.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeline positions its marks with inline styles.
@@ -105,19 +102,20 @@ async fn route(request: Request<Incoming>) -> Result<(&'static str, String), (St
         }
         (&Method::GET, "/script.js") => (
             "text/javascript",
-            [SCRIPT, include_str!("playground.js")].concat(),
+            [
+                SCRIPT,
+                include_str!("http.js"),
+                include_str!("playground.js"),
+            ]
+            .concat(),
         ),
         (&Method::GET, "/scenarios") => (
             "application/json",
             json!(super::run::list().json).to_string(),
         ),
         (&Method::POST, path @ ("/run" | "/search")) => {
-            let answer = if path == "/run" {
-                simulate::simulate
-            } else {
-                simulate::search
-            };
-            let body = Limited::new(request.into_body(), MAX_BODY)
+            let is_search = path == "/search";
+            let body = Limited::new(request.into_body(), MAX_REQUEST)
                 .collect()
                 .await
                 .map_err(|_| {
@@ -125,12 +123,17 @@ async fn route(request: Request<Incoming>) -> Result<(&'static str, String), (St
                         StatusCode::PAYLOAD_TOO_LARGE,
                         format!(
                             "the request is incomplete or exceeds {} KiB",
-                            MAX_BODY / 1024
+                            MAX_REQUEST / 1024
                         ),
                     )
                 })?;
-            let result = answer(&body.to_bytes())
-                .map_err(|failure| (StatusCode::BAD_REQUEST, failure.message))?;
+            let (body, began) = (body.to_bytes(), Instant::now());
+            let result = match is_search {
+                true => search(&body, || began.elapsed()),
+                false => simulate(&body),
+            };
+            let result =
+                result.map_err(|refusal| (StatusCode::BAD_REQUEST, refusal.to_string()))?;
             ("application/json", result.to_string())
         }
         _ => return Err((StatusCode::NOT_FOUND, "not found".to_owned())),

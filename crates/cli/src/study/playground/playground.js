@@ -1,6 +1,7 @@
 
 // The playground. Its state is a scenario and a list of `--set` overrides, kept in the URL's
-// fragment. The server simulates and renders; this script only edits the state.
+// fragment. This script only edits the state. The simulator runs and renders it, behind `ask`:
+// see http.js, and crates/playground for the single file.
 const $ = (query) => document.querySelector(query);
 const element = (tag, properties) => Object.assign(document.createElement(tag), properties);
 
@@ -24,7 +25,7 @@ const NEW_FAULTS = {
   client: { Crash: 'kind="crash"', Partition: 'kind="partition",for="2s"', Pause: 'kind="pause",for="2s"' },
   master: { "Crash and restart": 'kind="restart",for="10ms"', Partition: 'kind="partition",for="2s"', "Clock jump": 'kind="clock-jump",by="2s"' },
 };
-// The rows of a search, by the server's names.
+// The rows of a search, by the simulator's names.
 const FAULT_KINDS = { own: "As written", network: "Network", "client-crash": "Client crash", restart: "Restart", pause: "Pause", "clock-jump": "Clock jump" };
 
 // ---- State
@@ -64,14 +65,6 @@ function setControl(id, position, value, key = id) {
   set(key, isOriginal ? undefined : value);
 }
 
-async function post(path, state) {
-  const response = await fetch(path, { method: "POST", body: JSON.stringify(state) }).catch(() => {
-    throw new Error("The server does not answer. Is `quorumlock study serve` still running?");
-  });
-  if (!response.ok) throw new Error(await response.text());
-  return response.json();
-}
-
 // ---- Search
 
 // The state that the rows in #found describe, with the fragments of their counterexamples.
@@ -87,7 +80,7 @@ async function search() {
   $("#search").ariaDisabled = "true";
   let untried;
   for (const [kind, title] of Object.entries(FAULT_KINDS)) {
-    const row = await post("search", { ...state, kind }).catch((error) => error);
+    const row = await ask("search", { ...state, kind }).catch((error) => error);
     if (searched !== own) return;
     if (row instanceof Error) {
       status.textContent = row.message;
@@ -126,9 +119,9 @@ function searchRow(title, result) {
   row.append(element("b", { textContent: `${title}.` }), ` ${description} `, openLink(result, title));
   const answers = element("span", { className: "answers" });
   answers.append(...claims.flatMap((claim) => [`${claim.text} `, openLink(claim, `${title}. ${claim.text}`), " "]));
-  const runs = element("span", { className: "hint", textContent: `${histories.toLocaleString("en")} runs` });
+  const runs = element("span", { className: "hint", textContent: `${histories.toLocaleString("en")} ${histories === 1 ? "run" : "runs"}` });
   if (verdict === "upheld") row.append(runs);
-  if (verdict === "broken") row.append(runs, answers);
+  if (verdict === "broken") row.append(" ", runs, answers);
   return row;
 }
 
@@ -153,7 +146,7 @@ async function update(state) {
   if (isRunning) return;
   isRunning = true;
   $("#run").ariaBusy = "true";
-  const result = await post("run", state).catch((error) => error);
+  const result = await ask("run", state).catch((error) => error);
   isRunning = false;
   if (wanted !== state) return update(wanted);
   if (result instanceof Error) {
@@ -165,7 +158,12 @@ async function update(state) {
     history.replaceState(null, "", fragment(state));
   }
   if (shown) showControls(shown);
-  $("#error").textContent = result.message ?? "";
+  finish(result.message ?? "");
+}
+
+// Ends the wait for an answer. The message is empty unless there was an error.
+function finish(message) {
+  $("#error").textContent = message;
   $("#error").scrollIntoView({ block: "nearest" });
   $("#run").ariaBusy = "false";
 }
@@ -174,7 +172,7 @@ async function update(state) {
 
 function showRun({ page, warnings, faults }) {
   const focused = document.activeElement.id;
-  // The server has escaped all text in the page.
+  // The simulator has escaped all text in the page.
   const { body } = new DOMParser().parseFromString(page, "text/html");
   body.querySelector("script").remove();
   // Links to steps would replace the state in the URL.
@@ -387,7 +385,10 @@ $("dialog form").onsubmit = () => set("fault", `{${$("#kind").value},${targetRol
 addEventListener("resize", fitTimeline);
 addEventListener("hashchange", () => update(readUrl()));
 
-const { scenarios } = await (await fetch("scenarios")).json();
+const { scenarios } = await ask("scenarios").catch((error) => {
+  finish(error.message);
+  throw error;
+});
 for (const { family, title, name } of [...scenarios, { family: "Your own", title: "Your own file", name: "" }]) {
   if ($("#scenario").lastChild?.label !== family) {
     $("#scenario").append(element("optgroup", { label: family }));

@@ -42,6 +42,7 @@ fn the_playground_works_out_which_kinds_of_fault_break_a_lock() {
         );
     }
     page.shows("[data-kind=pause]", "a is paused for 2 s");
+    page.shows("[data-kind=clock-jump]", "Open 1 run\n");
     assert!(page.number("#found", "getBoundingClientRect().bottom") <= 680.0);
     assert_eq!(page.0.ask("scrollY"), 0);
     page.photograph("search");
@@ -59,7 +60,7 @@ fn the_playground_works_out_which_kinds_of_fault_break_a_lock() {
     search(&mut page);
     assert_eq!(page.get("[data-kind=pause]", "className"), "upheld");
     for row in ["[data-kind=restart]", "[data-kind=clock-jump]"] {
-        page.shows(row, "Two holders: yes. Charged twice: no.");
+        page.shows(row, "Two holders: yes. Charged twice: not found.");
     }
     page.photograph("fenced");
 }
@@ -102,7 +103,10 @@ fn the_playground_works_out_the_faults_of_a_cron_job() {
     let (_server, mut page) =
         open("set=lock=redlock&set=try-once=on&set=watchdog=off&set=b.connect=5s");
     search(&mut page);
-    page.shows("[data-kind=pause]", "Two holders: no. Charged twice: yes.");
+    page.shows(
+        "[data-kind=pause]",
+        "Two holders: not found. Charged twice: yes.",
+    );
     for row in ["[data-kind=restart]", "[data-kind=clock-jump]"] {
         page.shows(row, "Two holders: yes. Charged twice: yes.");
     }

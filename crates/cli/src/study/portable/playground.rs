@@ -9,10 +9,12 @@ use quorumlock_lab::search::Found;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::failure::Failure;
-use crate::study::options::as_arguments;
-use crate::study::{examine, run, unknown};
+use super::rows;
+use super::text::{self, as_arguments};
+use crate::sanitize::{escape_controls, mask_url};
 
+/// The bytes of a scenario file in a JSON string, and of its overrides.
+pub(crate) const MAX_REQUEST: usize = 2 * ScenarioFile::MAX_BYTES;
 const MAX_OVERRIDES: usize = 200;
 /// A fault that is dragged on the timeline snaps to events. Finding those takes one more run per
 /// fault, so only this many faults get them.
@@ -45,13 +47,37 @@ struct Loaded {
     kind: String,
 }
 
-fn load(request: &[u8]) -> Result<Loaded, Failure> {
-    let state: State = serde_json::from_slice(request)
-        .map_err(|error| Failure::bad_input(format!("invalid request: {error}")))?;
+/// Why a request has no answer, in words for the page.
+type Refusal = Box<dyn std::error::Error>;
+
+fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> Refusal {
+    text::unknown(what, &escape_controls(&mask_url(name)), names).into()
+}
+
+/// The name and the menu entry of each built-in scenario.
+pub(crate) fn scenarios() -> impl Iterator<Item = (&'static str, Value)> {
+    scenario::files().map(|(name, family, file)| {
+        let entry =
+            json!({ "name": name, "family": family, "title": file.title, "twin": file.twin });
+        (name, entry)
+    })
+}
+
+fn load(request: &[u8]) -> Result<Loaded, Refusal> {
+    if request.len() > MAX_REQUEST {
+        return Err(format!(
+            "the scenario with its changes exceeds {} KiB",
+            MAX_REQUEST / 1024
+        )
+        .into());
+    }
+    let state: State =
+        serde_json::from_slice(request).map_err(|error| format!("invalid request: {error}"))?;
     if state.set.len() > MAX_OVERRIDES {
-        return Err(Failure::bad_input(format!(
+        return Err(format!(
             "more than {MAX_OVERRIDES} changes; apply the scenario file to merge them"
-        )));
+        )
+        .into());
     }
     let changes = state.set.iter().map(|change| change.parse());
     let changes: Vec<Override> = changes.collect::<Result<_, _>>()?;
@@ -62,7 +88,8 @@ fn load(request: &[u8]) -> Result<Loaded, Failure> {
         ),
         (None, Some(file)) => (file.clone(), state.scenario + &as_arguments(&changes)),
         (None, None) => {
-            return Err(unknown("scenario", &state.scenario, run::names()));
+            let names = scenario::files().map(|(name, ..)| name);
+            return Err(unknown("scenario", &state.scenario, names));
         }
     };
     let mut file = original.clone();
@@ -76,7 +103,7 @@ fn load(request: &[u8]) -> Result<Loaded, Failure> {
     })
 }
 
-pub(super) fn simulate(request: &[u8]) -> Result<Value, Failure> {
+pub(crate) fn simulate(request: &[u8]) -> Result<Value, Refusal> {
     let Loaded {
         original,
         file,
@@ -111,18 +138,18 @@ pub(super) fn simulate(request: &[u8]) -> Result<Value, Failure> {
 }
 
 /// Returns the verdict for one kind of fault, with each counterexample as a scenario file.
-pub(super) fn search(request: &[u8]) -> Result<Value, Failure> {
+/// `elapsed` is the time since the call.
+pub(crate) fn search(request: &[u8], elapsed: impl Fn() -> Duration) -> Result<Value, Refusal> {
     let Loaded { file, kind, .. } = load(request)?;
     let classes = || FaultClass::ALL.iter();
     let class = classes().find(|class| class.name() == kind);
     let class = class.ok_or_else(|| unknown("kind", &kind, classes().map(|class| class.name())))?;
-    let began = tokio::time::Instant::now();
     let goes_on = |found: &Found| {
-        let has_time = found.events < MIN_EVENTS || began.elapsed() < SEARCH_TIME;
-        found.histories < MIN_SEEDS || found.histories < examine::SEEDS && has_time
+        let has_time = found.events < MIN_EVENTS || elapsed() < SEARCH_TIME;
+        found.histories < MIN_SEEDS || found.histories < rows::SEEDS && has_time
     };
     let row = file.examine(*class, &goes_on);
-    Ok(examine::to_json(&row, "toml", |example| {
+    Ok(rows::to_json(&row, "toml", |example| {
         example.file.to_string()
     }))
 }

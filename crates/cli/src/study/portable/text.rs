@@ -1,0 +1,45 @@
+//! Replay commands, and the message for a misspelt name.
+
+use std::borrow::Cow;
+
+use quorumlock_lab::scenario::Override;
+
+/// The overrides as arguments of a replay command.
+pub(crate) fn as_arguments(changes: &[Override]) -> String {
+    let argument = |change: &Override| format!(" --set {}", shell_word(&change.to_string()));
+    changes.iter().map(argument).collect()
+}
+
+/// Quotes a word for a POSIX shell, if necessary.
+pub(crate) fn shell_word(word: &str) -> Cow<'_, str> {
+    if word
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-_=./%,".contains(c))
+    {
+        return word.into();
+    }
+    format!(
+        "'{}'",
+        crate::sanitize::escape_controls(word).replace('\'', r"'\''")
+    )
+    .into()
+}
+
+/// The message for an unknown name, with the closest match and the valid names.
+pub(crate) fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> String {
+    let names: Vec<&str> = names.collect();
+    let similarity = |other: &str| strsim::normalized_damerau_levenshtein(name, other);
+    let closest = names
+        .iter()
+        .copied()
+        .max_by(|one, other| similarity(one).total_cmp(&similarity(other)));
+    let meant = closest.filter(|closest| similarity(closest) > 0.6);
+    let meant = meant.map_or(String::new(), |meant| format!(" Did you mean '{meant}'?"));
+    // The scenarios are too many for a message.
+    let choices = if what.ends_with("scenario") {
+        "`quorumlock study list` prints the names".to_owned()
+    } else {
+        format!("possible values: {}", names.join(", "))
+    };
+    format!("unknown {what} '{name}'; {choices}.{meant}")
+}
