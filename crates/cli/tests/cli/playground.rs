@@ -10,6 +10,7 @@
 )]
 mod browser;
 mod controls;
+mod file;
 
 use crate::compatibility::{Release, lost_settings};
 use crate::support::{WAIT_LIMIT, bare, output, words};

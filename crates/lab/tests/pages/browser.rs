@@ -71,6 +71,10 @@ pub(crate) fn find() -> Option<PathBuf> {
 
 impl Browser {
     pub(crate) fn start(program: &Path) -> Self {
+        Self::start_with(program, &[])
+    }
+
+    pub(crate) fn start_with(program: &Path, flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder for the profile");
         // Chromium reads commands from descriptor 3 and replies on 4. A shell redirects the pipes.
         let mut process = Command::new("sh")
@@ -96,6 +100,7 @@ impl Browser {
                 "--hide-scrollbars",
             ])
             .arg(format!("--user-data-dir={}", folder.path().display()))
+            .args(flags)
             .arg("about:blank")
             .env("HOME", folder.path())
             .stdin(Stdio::piped())

@@ -1,0 +1,55 @@
+//! The answers of `quorumlock study serve`, exported to `worker.js`. On other targets than
+//! WebAssembly this crate is empty.
+//!
+//! It compiles the command's own source files, so that no published crate has to export them.
+#![cfg(target_family = "wasm")]
+
+#[path = "../../cli/src/hints.rs"]
+mod hints;
+#[path = "../../cli/src/study/portable/mod.rs"]
+mod portable;
+#[path = "../../cli/src/sanitize.rs"]
+#[expect(dead_code, reason = "shared with the command")]
+mod sanitize;
+
+use std::time::Duration;
+
+use portable::playground::{scenarios, search, simulate};
+use serde_json::json;
+use wasm_bindgen::prelude::wasm_bindgen;
+
+#[wasm_bindgen]
+extern "C" {
+    /// Monotonic milliseconds.
+    #[wasm_bindgen(js_namespace = performance)]
+    fn now() -> f64;
+}
+
+/// A panic would otherwise trap without its message.
+#[wasm_bindgen(start)]
+fn throw_panics() {
+    std::panic::set_hook(Box::new(|panic| {
+        wasm_bindgen::throw_str(&panic.to_string())
+    }));
+}
+
+/// Answers a request to the server's path `question`, in JSON.
+///
+/// # Errors
+/// Throws a string if the request is invalid. After any other exception the module is unusable.
+#[wasm_bindgen]
+pub fn answer(question: &str, request: &str) -> Result<String, String> {
+    let began = now();
+    let elapsed = || Duration::try_from_secs_f64((now() - began) / 1e3).unwrap_or_default();
+    let result = match question {
+        "scenarios" => {
+            Ok(json!({ "scenarios": Vec::from_iter(scenarios().map(|(_, entry)| entry)) }))
+        }
+        "run" => simulate(request.as_bytes()),
+        "search" => search(request.as_bytes(), elapsed),
+        _ => Err("not found".into()),
+    };
+    result
+        .map(|json| json.to_string())
+        .map_err(|refusal| refusal.to_string())
+}
