@@ -108,7 +108,7 @@ pub struct ClaimResult {
     pub claim: Claim,
     /// Its violation in a few words, such as "Two holders".
     pub label: &'static str,
-    /// `Unknown` if no variation tested it, or its first violation needs no such fault.
+    /// `Unknown` if no variation tested it, or its first violations need no such fault.
     pub verdict: Verdict,
     /// Present if it is broken, but not by the counterexample of the whole [`Examination`].
     pub counterexample: Option<Counterexample>,
@@ -116,16 +116,25 @@ pub struct ClaimResult {
 
 /// Either can break without the other: a pause repeats a job, and fencing tolerates two holders.
 const SEPARATE: [Claim; 2] = [Claim::OneHolder, Claim::Once];
+/// A violation that needs no fault must not hide a later one that does, but shrinking is costly.
+const MAX_SHRUNK: usize = 4;
 
 impl Variations<'_> {
-    fn result(&self, claim: Claim, found: &Found, shown: Option<&Counterexample>) -> ClaimResult {
+    fn result(
+        &self,
+        claim: Claim,
+        found: &Found,
+        violations: &[(u64, Claim)],
+        shown: Option<&Counterexample>,
+    ) -> ClaimResult {
         let count = found.of(claim);
         let is_shown = shown.is_some_and(|shown| shown.file.run().findings.broken(claim).is_some());
-        let counterexample = count
-            .first
-            .filter(|_| !is_shown)
-            .and_then(|seed| self.shrink(seed, claim))
-            .filter(|example| self.class.is_needed_by(example));
+        let counterexample = violations
+            .iter()
+            .filter(|(_, broken)| *broken == claim && !is_shown)
+            .take(MAX_SHRUNK)
+            .filter_map(|(seed, _)| self.shrink(*seed, claim))
+            .find(|example| self.class.is_needed_by(example));
         let verdict = if is_shown || counterexample.is_some() {
             Verdict::Broken
         } else if count.broken == 0 && count.tested > 0 && self.file.clients.len() > 1 {
@@ -158,7 +167,7 @@ impl ScenarioFile {
             class,
             is_narrow: false,
         };
-        let mut found = Found::default();
+        let (mut found, mut violations) = (Found::default(), Vec::new());
         let counts = |found: Found| Claim::SAFETY.iter().map(move |claim| found.of(*claim));
         while SEPARATE.iter().any(|claim| found.of(*claim).broken == 0) && goes_on(&found) {
             let seed = found.histories;
@@ -166,11 +175,16 @@ impl ScenarioFile {
             let result = outcome.map(|outcome| (outcome.history.events.len(), outcome.findings));
             let (events, findings) = result.unwrap_or_default();
             found.note(seed, events, &findings);
+            let broken = SEPARATE
+                .into_iter()
+                .filter(|claim| findings.broken(*claim).is_some());
+            violations.extend(broken.map(|claim| (seed, claim)));
         }
         let first = variations
             .counterexample(&found)
             .filter(|example| class.is_needed_by(example));
-        let mut claims = SEPARATE.map(|claim| variations.result(claim, &found, first.as_ref()));
+        let mut claims =
+            SEPARATE.map(|claim| variations.result(claim, &found, &violations, first.as_ref()));
         let counterexample =
             first.or_else(|| claims.iter_mut().find_map(|one| one.counterexample.take()));
         let (verdict, description) = match &counterexample {
