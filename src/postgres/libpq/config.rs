@@ -92,7 +92,7 @@ impl Settings {
             _ => TlsSettings::default(),
         };
         let passfile = sources.get("passfile").map(PathBuf::from);
-        let passfile = passfile.or_else(|| sources.in_home(".pgpass"));
+        let passfile = passfile.or_else(|| sources.user_file(".pgpass", "pgpass.conf"));
         Ok(Self {
             config,
             passfile,
@@ -123,8 +123,16 @@ impl Sources<'_> {
         variable(key).filter(|_| !self.has(key)).unwrap_or(key)
     }
 
-    fn in_home(&self, file: &str) -> Option<PathBuf> {
-        Some(Path::new(&(self.env)("HOME")?).join(file))
+    /// Where libpq keeps a file of this user. On Windows, a file under `HOME` takes precedence if it
+    /// exists, because released versions read only that one.
+    fn user_file(&self, on_unix: &str, on_windows: &str) -> Option<PathBuf> {
+        let in_home = (self.env)("HOME").map(|home| Path::new(&home).join(on_unix));
+        match (self.env)("APPDATA") {
+            Some(data) if cfg!(windows) && !in_home.as_deref().is_some_and(Path::exists) => {
+                Some(Path::new(&data).join("postgresql").join(on_windows))
+            }
+            _ => in_home,
+        }
     }
 
     fn one_of(&self, key: &'static str, allowed: &[&str]) -> Result<String, String> {
@@ -291,7 +299,7 @@ impl Sources<'_> {
         let root_cert = match self.get("sslrootcert") {
             Some(path) => (path != "system").then(|| path.into()),
             None => self
-                .in_home(".postgresql/root.crt")
+                .user_file(".postgresql/root.crt", "root.crt")
                 .filter(|path| mode.starts_with("verify") && path.exists()),
         };
         let identity = match (self.get("sslcert"), self.get("sslkey")) {
@@ -314,7 +322,9 @@ impl Sources<'_> {
             identity,
             crl,
             crl_dir,
-            default_crl: self.in_home(".postgresql/root.crl").filter(|_| !names_crl),
+            default_crl: self
+                .user_file(".postgresql/root.crl", "root.crl")
+                .filter(|_| !names_crl),
             needs_built_in: names_crl
                 || ["sslrootcert", "sslcert", FINGERPRINT]
                     .iter()
