@@ -1,10 +1,10 @@
 //! Merges signals into one stream, and re-raises keyboard signals on exit.
 //!
-//! Signals that were ignored at startup stay ignored, as nohup(1) expects. Detecting that needs
-//! /proc.
+//! Signals that were ignored at startup stay ignored, as nohup(1) expects.
 //!
 //! The "ending" signals are those that can be caught and that terminate a process by default.
 
+mod ignored;
 mod scaling;
 
 use std::ffi::OsString;
@@ -19,6 +19,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::Exit;
 use crate::process::this_binary;
+use ignored::ignored_at_start;
 use scaling::Scaling;
 
 pub(crate) use scaling::{is_scaling, unblock_scaling};
@@ -190,14 +191,6 @@ pub(crate) fn forwarded() -> impl Iterator<Item = i32> {
     let ignored = ignored_at_start();
     let known = ENDING.iter().chain(OTHERS).map(|signal| signal.as_raw());
     known.filter(move |raw| !contains(ignored, *raw))
-}
-
-/// The mask of ignored signals, from /proc; empty where there is none.
-fn ignored_at_start() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .unwrap_or(0)
 }
 
 fn contains(mask: u64, raw: i32) -> bool {
