@@ -1,10 +1,5 @@
 //! The `quorumlock` command: argument parsing, dispatch and exit status.
 
-#[cfg(not(unix))]
-compile_error!(
-    "the command quorumlock is for Unix: it needs process groups and signals (the library builds on Windows too)"
-);
-
 mod args;
 mod bench;
 mod clock;
