@@ -8,11 +8,12 @@
 //!    can give up the GIL, and at exit that ends a daemon thread by unwinding through our frames.
 //! 3. No call waits for a server, and only `Notifier::wait` releases the GIL. A mutex that only Python
 //!    threads take is therefore never locked during a fork.
-#![cfg(unix)]
 
 mod acquisition;
 mod clearance;
 mod client;
+#[cfg(windows)]
+mod clock;
 mod error;
 mod guard;
 mod hints;
@@ -38,6 +39,10 @@ mod _native {
         process::begin_exit,
         settings::{check_prefix, parse_duration, parse_masters, read_file, read_masters, unquote},
     };
+
+    #[cfg(windows)]
+    #[pymodule_export]
+    use crate::clock::monotonic;
 
     #[pymodule_export]
     const BARRIERS_SQL: &str = quorumlock::postgres::barriers::SQL;

@@ -1,13 +1,11 @@
 //! Tells Python which operations to poll again.
 //!
 //! A thread blocks on a condition variable, which needs no descriptor. An event loop watches one socket
-//! for all of its operations. A key is the number by which Python identifies an operation.
+//! for all of its operations, except on Windows. A key is the number by which Python identifies an operation.
 
 use crate::process::{ProcessLocal, locked};
 use pyo3::prelude::*;
-use std::io::{Read, Write};
-use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::net::UnixStream;
+use socket::Socket;
 use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Wake, Waker};
 use std::time::Duration;
@@ -20,27 +18,25 @@ pub(crate) struct Notifier(ProcessLocal<Arc<Channel>>);
 struct Channel {
     ready: Mutex<Vec<usize>>,
     changed: Condvar,
-    /// The ends for writing and for reading.
-    sockets: Option<(UnixStream, UnixStream)>,
+    socket: Option<Socket>,
 }
 
 #[pymethods]
 impl Notifier {
-    /// If the process is out of descriptors, the notifier gets no socket even if one was requested.
+    /// On Windows, or if the process is out of descriptors, there is no socket even on request.
     #[new]
     #[pyo3(signature = (*, socket = false))]
     fn new(socket: bool) -> Self {
         Self(ProcessLocal::new(Arc::new(Channel {
             ready: Mutex::default(),
             changed: Condvar::new(),
-            sockets: socket.then(socket_pair).flatten(),
+            socket: socket.then(Socket::open).flatten(),
         })))
     }
 
     /// Returns the descriptor that is readable while there are keys to take.
-    fn descriptor(&self) -> Option<RawFd> {
-        let (_, reader) = self.0.peek()?.sockets.as_ref()?;
-        Some(reader.as_raw_fd())
+    fn descriptor(&self) -> Option<i32> {
+        self.0.peek()?.socket.as_ref().map(Socket::descriptor)
     }
 
     fn notify(&self, key: usize) {
@@ -52,8 +48,8 @@ impl Notifier {
         let Some(channel) = self.0.peek() else {
             return Vec::new();
         };
-        if let Some(mut reader) = channel.sockets.as_ref().map(|(_, reader)| reader) {
-            drop(reader.read(&mut [0; 4096]));
+        if let Some(socket) = &channel.socket {
+            socket.drain();
         }
         std::mem::take(&mut locked(&channel.ready))
     }
@@ -82,23 +78,73 @@ impl Notifier {
     }
 }
 
-fn socket_pair() -> Option<(UnixStream, UnixStream)> {
-    let (writer, reader) = UnixStream::pair().ok()?;
-    writer.set_nonblocking(true).ok()?;
-    reader.set_nonblocking(true).ok()?;
-    Some((writer, reader))
-}
-
 struct Notify(Arc<Channel>, usize);
 
 impl Wake for Notify {
     fn wake(self: Arc<Self>) {
         let Self(channel, key) = &*self;
         locked(&channel.ready).push(*key);
-        match channel.sockets.as_ref().map(|(writer, _)| writer) {
-            // A full socket is readable already.
-            Some(mut writer) => drop(writer.write(&[0])),
+        match &channel.socket {
+            Some(socket) => socket.wake(),
             None => channel.changed.notify_one(),
+        }
+    }
+}
+
+#[cfg(unix)]
+mod socket {
+    use std::io::{Read, Write};
+    use std::os::fd::{AsRawFd, RawFd};
+    use std::os::unix::net::UnixStream;
+
+    pub(super) struct Socket {
+        writer: UnixStream,
+        reader: UnixStream,
+    }
+
+    impl Socket {
+        pub(super) fn open() -> Option<Self> {
+            let (writer, reader) = UnixStream::pair().ok()?;
+            writer.set_nonblocking(true).ok()?;
+            reader.set_nonblocking(true).ok()?;
+            Some(Self { writer, reader })
+        }
+
+        pub(super) fn descriptor(&self) -> RawFd {
+            self.reader.as_raw_fd()
+        }
+
+        pub(super) fn wake(&self) {
+            // A full socket is readable already.
+            drop((&self.writer).write(&[0]));
+        }
+
+        pub(super) fn drain(&self) {
+            drop((&self.reader).read(&mut [0; 4096]));
+        }
+    }
+}
+
+/// Windows has no socket pairs, and its default event loop could not watch one.
+#[cfg(not(unix))]
+mod socket {
+    pub(super) enum Socket {}
+
+    impl Socket {
+        pub(super) fn open() -> Option<Self> {
+            None
+        }
+
+        pub(super) fn descriptor(&self) -> i32 {
+            match *self {}
+        }
+
+        pub(super) fn wake(&self) {
+            match *self {}
+        }
+
+        pub(super) fn drain(&self) {
+            match *self {}
         }
     }
 }

@@ -1,5 +1,6 @@
 //! State that belongs to one process, and what becomes of it at a fork and at exit.
 
+#[cfg(unix)]
 use nix::sys::signal::{SigSet, SigmaskHow};
 use pyo3::prelude::*;
 use std::mem::ManuallyDrop;
@@ -61,10 +62,12 @@ pub(crate) fn runtime() -> io::Result<Handle> {
     let runtime = Builder::new_current_thread().enable_time().build()?;
     let handle = runtime.handle().clone();
     // The thread inherits the mask, and so leaves all signals to the application.
+    #[cfg(unix)]
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
     let started = thread::Builder::new()
         .name("quorumlock-timers".to_owned())
         .spawn(move || runtime.block_on(future::pending::<()>()));
+    #[cfg(unix)]
     mask.thread_set_mask()?;
     started?;
     *current = ProcessLocal::new(handle.clone());

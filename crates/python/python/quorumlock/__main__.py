@@ -8,6 +8,9 @@ import sysconfig
 
 
 def _main() -> int:
+    if sys.platform == "win32":
+        print("quorumlock: the command does not run on Windows; use WSL", file=sys.stderr)
+        return 126
     # This environment's own copy comes first, since its scripts need not be on PATH.
     schemes = (sysconfig.get_default_scheme(), sysconfig.get_preferred_scheme("user"))
     own, user = (sysconfig.get_path("scripts", scheme) for scheme in schemes)

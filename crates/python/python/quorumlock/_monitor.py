@@ -6,6 +6,7 @@ The thread only observes. Locks are extended by a native thread, whatever a log 
 import functools
 import logging
 import os
+import sys
 import time
 import traceback
 import warnings
@@ -16,7 +17,7 @@ from typing import Any
 
 from . import _clock, _threads
 from ._errors import Error, LockLost, NoQuorum, from_native
-from ._native import Acquisition, Client, Guard, Operation
+from ._native import Acquisition, Client, Guard, Notifier, Operation
 from ._request import Request
 from ._wait import Dispatcher, eventlet_is_active
 
@@ -121,7 +122,7 @@ class Monitor(Dispatcher):
     """The state and main loop of the thread, with this process's waits and held locks."""
 
     def __init__(self) -> None:
-        super().__init__(socket=False)
+        super().__init__(Notifier())
         self.waits: dict[object, Wait] = {}
         self.watches: dict[Watch, None] = {}
         # A resource of each client that was used since the last tick.
@@ -253,5 +254,6 @@ def stop(deadline: float) -> None:
         found.stop(deadline)
 
 
-# A descendant can get the process id of an ancestor that has exited.
-os.register_at_fork(after_in_child=_monitors.clear)
+if sys.platform != "win32":
+    # A descendant can get the process id of an ancestor that has exited.
+    os.register_at_fork(after_in_child=_monitors.clear)

@@ -2,16 +2,28 @@
 
 import _thread
 import contextlib
+import functools
 import signal
 import sys
 from collections.abc import Callable, Iterable
 
-# New threads block every signal except those that crash handlers and profilers need.
-_BLOCKED = signal.valid_signals() - {signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV, signal.SIGPROF}
+if sys.platform == "win32":  # It has no signal masks.
+    _BLOCKED: set[int] = set()
+
+    def _block(_: Iterable[int]) -> Iterable[int]:
+        return ()
+
+    _set_mask = _block
+else:
+    # New threads block every signal except those that crash handlers and profilers need.
+    _NEEDED = {signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV, signal.SIGPROF}
+    _BLOCKED = signal.valid_signals() - _NEEDED
+    _block = functools.partial(signal.pthread_sigmask, signal.SIG_BLOCK)
+    _set_mask = functools.partial(signal.pthread_sigmask, signal.SIG_SETMASK)
 
 
 def signal_mask() -> Iterable[int]:
-    return signal.pthread_sigmask(signal.SIG_BLOCK, [])
+    return _block([])
 
 
 def start(run: Callable[[], object], mask: Iterable[int] = _BLOCKED) -> bool:
@@ -22,16 +34,16 @@ def start(run: Callable[[], object], mask: Iterable[int] = _BLOCKED) -> bool:
 
     def main() -> None:
         if mask is not _BLOCKED:
-            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+            _set_mask(mask)
         run()
 
     # A thread inherits its creator's mask, so block the signals here until it has been created.
     previous = signal_mask()
     with contextlib.suppress(RuntimeError):  # Out of threads, or the interpreter is exiting.
         try:
-            signal.pthread_sigmask(signal.SIG_BLOCK, _BLOCKED)
+            _block(_BLOCKED)
             start_thread(main, ())
             return True
         finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, previous)
+            _set_mask(previous)
     return False

@@ -3,9 +3,12 @@
 A thread blocks without the GIL. The greenlets of a hub, or the tasks of a loop, share one wake-up
 socket, and poll on a timer if the process is out of descriptors. However a wait ends, the operation
 is closed, which rolls back an unfinished acquisition.
+
+Windows has no such socket. There, one thread wakes all event loops, and greenlets poll.
 """
 
 import asyncio
+import contextlib
 import functools
 import os
 import sys
@@ -14,6 +17,7 @@ import weakref
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar, cast
 
+from . import _threads
 from ._errors import Failure, from_native
 from ._native import Notifier, Operation
 
@@ -51,9 +55,9 @@ def wait(operation: Operation[T]) -> T:
 class Dispatcher:
     """Shares one notifier among operations, and calls back when one of them can make progress."""
 
-    def __init__(self, *, socket: bool) -> None:
+    def __init__(self, notifier: Notifier) -> None:
         self.pid = os.getpid()
-        self.notifier = Notifier(socket=socket)
+        self.notifier = notifier
         self.descriptor = self.notifier.descriptor()
         self._callbacks: dict[int, Callable[[], object]] = {}
 
@@ -70,12 +74,16 @@ class Dispatcher:
             if callback := self._callbacks.get(key):
                 callback()
 
+    def _notify_all(self) -> None:
+        for key in list(self._callbacks):
+            self.notifier.notify(key)
+
 
 class _GreenletDispatcher(Dispatcher):
     """Serves one hub of gevent or eventlet. Its reader exists only while a greenlet waits."""
 
     def __init__(self, spawn: Any, event: Any, wait_readable: Any) -> None:
-        super().__init__(socket=True)
+        super().__init__(Notifier(socket=True))
         self._spawn, self._event, self._wait_readable = spawn, event, wait_readable
         self._reader: Any = None
 
@@ -156,7 +164,7 @@ class _LoopDispatcher(Dispatcher):
     """Serves one event loop, which keeps it alive."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        super().__init__(socket=True)
+        super().__init__(Notifier(socket=True))
         self._loop = loop  # Its id must not be reused while this is in `_loops`.
         if self.descriptor is not None:
             loop.add_reader(self.descriptor, self._read)
@@ -172,19 +180,82 @@ class _LoopDispatcher(Dispatcher):
         try:
             self.dispatch(self.notifier.take())
         except BaseException:  # From a signal handler. The loop may carry on, so lose no wake-up.
-            for key in list(self._callbacks):
-                self.notifier.notify(key)
+            self._notify_all()
             raise
         if self.descriptor is None and self._timer is None and self._callbacks:
             self._timer = self._loop.call_later(_POLL_SECONDS, self._read)
 
 
-_loops = weakref.WeakValueDictionary[int, _LoopDispatcher]()
+class _Relay:
+    """The thread that wakes event loops on Windows, whose default loop has no `add_reader`."""
+
+    def __init__(self) -> None:
+        self.notifier = Notifier()
+        # Those with operations. Nothing else may be keeping their tasks alive.
+        self.waiting: set[_RelayedDispatcher] = set()
+        self._started = False
+        self._starting = threading.Lock()
+
+    def start(self) -> bool:
+        """Returns whether the thread is running."""
+        with self._starting:
+            self._started = self._started or _threads.start(self._run)
+        return self._started
+
+    def _run(self) -> None:
+        while True:
+            self._forward(self.notifier.wait(_OTHER_THREAD_MS))
+
+    def _forward(self, keys: list[int]) -> None:
+        for dispatcher in self.waiting.copy():
+            dispatcher.forward(keys)
+
+
+class _RelayedDispatcher(Dispatcher):
+    """Serves one event loop through the relay."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, relay: _Relay) -> None:
+        super().__init__(relay.notifier)
+        self._loop, self._waiting = loop, relay.waiting
+
+    def poll(self, operation: Operation[T], on_progress: Callable[[], object]) -> Ready[T] | None:
+        self._waiting.add(self)
+        return super().poll(operation, on_progress)
+
+    def close(self, operation: Operation[object]) -> None:
+        super().close(operation)
+        if not self._callbacks:
+            self._waiting.discard(self)
+
+    def forward(self, keys: list[int]) -> None:
+        """Passes this loop's keys to it. The relay's thread calls this."""
+        if self._loop.is_closed():
+            self._waiting.discard(self)
+        elif own := [key for key in keys if key in self._callbacks]:
+            with contextlib.suppress(RuntimeError):  # It has just been closed.
+                self._loop.call_soon_threadsafe(self._receive, own)
+
+    def _receive(self, keys: list[int]) -> None:
+        try:
+            self.dispatch(keys)
+        except BaseException:  # As in `_LoopDispatcher._read`.
+            self._notify_all()
+            raise
+
+
+_relay = _Relay() if sys.platform == "win32" else None
+_loops = weakref.WeakValueDictionary[int, Dispatcher]()
 
 
 def loop_dispatcher() -> Dispatcher:
     loop = asyncio.get_running_loop()
-    return _loops.get(id(loop)) or _loops.setdefault(id(loop), _LoopDispatcher(loop))
+    return _loops.get(id(loop)) or _loops.setdefault(id(loop), _dispatcher_for(loop))
+
+
+def _dispatcher_for(loop: asyncio.AbstractEventLoop) -> Dispatcher:
+    if _relay and _relay.start():
+        return _RelayedDispatcher(loop, _relay)
+    return _LoopDispatcher(loop)
 
 
 async def wait_async(operation: Operation[T]) -> T:
