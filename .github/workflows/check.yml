@@ -1,4 +1,4 @@
-# Everything that has to hold is in ./check; this only runs it.
+# Runs ./check, which has everything that can be checked on Linux, and at night builds for the other platforms.
 name: check
 
 on:
@@ -65,3 +65,7 @@ jobs:
           rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$rust" --profile minimal
           cargo "+$rust" check --locked --workspace
+
+  platforms:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    uses: ./.github/workflows/platforms.yml

@@ -25,3 +25,6 @@ jobs:
           name: dist-${{ runner.arch }}
           path: target/dist
           if-no-files-found: error
+
+  platforms:
+    uses: ./.github/workflows/platforms.yml
