@@ -3,6 +3,7 @@
 #   docker build -f docker/Dockerfile -t quorumlock .
 #
 # To have it in an image of your own: COPY --from=quorumlock /usr/local/bin/quorumlock /usr/local/bin/
+# That binary needs glibc. On Alpine, copy the static command instead: see docs/platforms.md.
 ARG RUST=rust:1.95-slim-trixie
 FROM ${RUST} AS build
 WORKDIR /build
