@@ -58,6 +58,8 @@ class Redlock:
         restarts: How restarted masters are detected.
         timeout: How long to wait for a reply; by default a tenth of the TTL, at most 1 s.
         connect_timeout: How long to wait for a connection; 1 s by default.
+        connection_limit: The PostgreSQL connections that may hold or await locks in each process;
+            by default four fifths of those that the server allows.
         tls_ca: A PEM file of certificate authorities, instead of the system's.
         tls_cert: A PEM file with a client certificate.
         tls_key: A PEM file with its key.
@@ -74,6 +76,7 @@ class Redlock:
         restarts: Literal["default", "strict", "off", "watchful"] | None = None,
         timeout: Duration | None = None,
         connect_timeout: Duration | None = None,
+        connection_limit: int | None = None,
         tls_ca: File | None = None,
         tls_cert: File | None = None,
         tls_key: File | None = None,
@@ -88,6 +91,7 @@ class Redlock:
             restarts=_settings.restarts(restarts),
             timeout=_settings.duration("timeout", timeout),
             connect_timeout=_settings.duration("connect_timeout", connect_timeout),
+            connection_limit=_settings.connection_limit(connection_limit),
             authorities=_settings.pem("tls_ca", tls_ca),
             identity=_settings.identity(tls_cert, tls_key),
         )

@@ -1,3 +1,4 @@
+import sys
 from datetime import timedelta
 from typing import Any, Generic, Self, TypeVar, final
 
@@ -9,6 +10,9 @@ _T_co = TypeVar("_T_co", covariant=True)
 
 BARRIERS_SQL: str
 VERSION: str
+
+if sys.platform == "win32":
+    def monotonic() -> float: ...
 
 @final
 class Notifier:
