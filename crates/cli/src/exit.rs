@@ -56,7 +56,8 @@ macro_rules! table {
     () => {
         "\
 Exit status:
-  0      success; for `run`, COMMAND returned 0; for `status`, a quorum answered
+  0      success; for `run`, COMMAND returned 0; for `status`, the verdict is known,
+         or the masters may be new
   1      any other error; for `doctor`, a finding of level danger
   2      usage error or bad input
   69     no quorum (masters down, failing or quarantined), or too slow for this TTL

@@ -104,10 +104,10 @@ pub(crate) fn output<A: AsRef<OsStr>>(
 pub(crate) struct Said {
     pub(crate) status: ExitStatus,
     pub(crate) out: String,
-    /// Without the line of `took_for_new`, which the first command of nearly every test prints.
+    /// Without the line of `treated_as_new`, which the first command of nearly every test prints.
     pub(crate) err: String,
-    /// Whether it said that it takes the masters for new.
-    pub(crate) took_for_new: bool,
+    /// Whether it said that it treats the masters as new.
+    pub(crate) treated_as_new: bool,
 }
 
 impl From<Output> for Said {
@@ -115,7 +115,7 @@ impl From<Output> for Said {
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         let err = text(output.stderr);
         let is_notice = |line: &&str| {
-            line.starts_with("quorumlock: taking the masters for new")
+            line.starts_with("quorumlock: treating the masters as new")
                 && line.contains("--restarts strict")
         };
         let (notices, err): (String, String) = err.split_inclusive('\n').partition(is_notice);
@@ -123,7 +123,7 @@ impl From<Output> for Said {
             status: output.status,
             out: text(output.stdout),
             err,
-            took_for_new: !notices.is_empty(),
+            treated_as_new: !notices.is_empty(),
         }
     }
 }

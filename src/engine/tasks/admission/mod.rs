@@ -41,8 +41,8 @@ const INVALID_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// When to try a forbidden reading again. Each try adds to the ACL's log.
 const FORBIDDEN_RETRY_AFTER: Duration = Duration::from_secs(60);
 
-const TAKEN_FOR_NEW: &str = "taking the masters for new, as none has a restart marker; if yours can \
-                             restart empty, use strict mode (`Restarts::Strict`)";
+const TREATED_AS_NEW: &str = "treating the masters as new, as none has a restart marker; if yours can \
+                              restart empty, use strict mode (`Restarts::Strict`)";
 
 pub(crate) struct AdmissionDriver {
     pub(super) engine: Rc<Engine>,
@@ -316,7 +316,7 @@ impl AdmissionDriver {
                 && !old.is_declared_new()
                 && self.engine.endpoints[master].server().is_some()
             {
-                self.engine.notice(TAKEN_FOR_NEW);
+                self.engine.notice(TREATED_AS_NEW);
             }
             self.record_cause(master, &new).await;
             return Ok(new);

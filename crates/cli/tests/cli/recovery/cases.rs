@@ -19,11 +19,11 @@ fn used(count: usize) -> (Fleet, Shell) {
 #[test]
 fn emptied_masters_are_taken_for_new_with_a_line_that_names_strict_mode() {
     let (fleet, shell) = used(3);
-    assert!(!shell.run("run b -- true").expect(0).took_for_new);
+    assert!(!shell.run("run b -- true").expect(0).treated_as_new);
     restart_empty(&fleet);
     let said = shell.run("run a --fenced --json -- true");
     assert!(
-        said.expect(0).took_for_new && said.report()["fence"] == 1,
+        said.expect(0).treated_as_new && said.report()["fence"] == 1,
         "{said:?}"
     );
 }
