@@ -27,6 +27,9 @@ use tokio::time::{sleep, timeout};
 const MAX_TTL: Duration = Duration::from_secs(3_600);
 /// How long a single try queues for a connection: enough for a burst of short holds to pass.
 const TRY_PATIENCE: Duration = Duration::from_millis(500);
+/// How much longer it waits for a simultaneous try's answer, which can take a dead session's timeout
+/// and a slow login. After that, every request of a crowd opens a connection.
+const TURN_PATIENCE: Duration = Duration::from_secs(10);
 /// How long before its deadline a request stops queueing for a connection, and opens one.
 const CONNECT_MARGIN: Duration = Duration::from_secs(1);
 /// The range of pauses between the tries of a waiter that may not block a connection.
@@ -247,17 +250,16 @@ impl<'a> Acquisition<'a> {
                 .enter((self.key.id, [shared, self.request.fenced, is_urgent]))
         };
         let patience = self.patience();
-        // Those ahead may have more time to queue for a connection.
+        // Those ahead may have more time to queue for a connection, or may no longer be polled.
         let overtake = async {
             sleep(patience).await;
-            if pool.limit.has_queue() {
-                enter(true).await
-            } else {
-                pending().await
+            if !pool.limit.has_queue() {
+                sleep(RESPONSE_TIMEOUT).await;
             }
+            enter(true).await
         };
         let limit = patience
-            .saturating_add(RESPONSE_TIMEOUT)
+            .saturating_add(TURN_PATIENCE)
             .min(self.time_left_with_grace());
         let turn = tokio::select! {
             biased;

@@ -50,6 +50,27 @@ async fn slow_logins_neither_lose_a_lock_nor_time_out() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
+async fn a_crowd_on_one_name_shares_a_slow_login() {
+    let (server, gate) = (Postgres::start(), Gate::default());
+    let locks = Locks::builder(server.url()).tls(gate.clone());
+    let locks = locks.connect().await.unwrap();
+    let _uses_the_only_session = hold(&locks, 1).await;
+    gate.is_closed.store(true, SeqCst);
+    // The first in the queue is never polled again.
+    let mut suspended = Box::pin(locks.lock("job").try_acquire());
+    timeout(ms(10), &mut suspended).await.unwrap_err();
+    let request = |_| locks.lock("job").try_acquire();
+    let tries: JoinSet<_> = (0..1_000).map(request).collect();
+    sleep(secs(4)).await;
+    gate.is_closed.store(false, SeqCst);
+    let results = completes(tries.join_all()).await;
+    let errors = results.iter().filter_map(|result| result.as_ref().err());
+    assert_eq!(errors.filter(|error| error.is_held()).count(), 999);
+    assert!(gate.logins.load(SeqCst) < 10);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_request_takes_the_first_connection_that_comes_free() {
     let (database, gate) = (Postgres::shared().database(), Gate::default());
     let locks = Locks::builder(database.url()).tls(gate.clone());
