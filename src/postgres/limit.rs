@@ -68,13 +68,12 @@ impl Limit {
         Arc::new(limit)
     }
 
-    /// Takes four fifths of the connections that the server allows, and lends up to half of the rest.
-    pub(super) fn set_default(&self, allowed: usize) {
+    /// Takes four fifths of the connections that the server allows. Lends up to half of the
+    /// rest that an ordinary role can use, and so never the application's last one.
+    pub(super) fn set_default(&self, allowed: usize, unreserved: usize) {
         let sessions = (allowed * 4 / 5).max(1);
-        self.set(
-            sessions,
-            allowed.saturating_sub(sessions).div_ceil(2).min(MAX_LOAN),
-        );
+        let rest = allowed.min(unreserved).saturating_sub(sessions);
+        self.set(sessions, (rest / 2).min(MAX_LOAN));
     }
 
     fn set(&self, sessions: usize, loan: usize) {
@@ -288,7 +287,7 @@ mod tests {
             (10, 20, 1, 8_000, 24, 9),
         ] {
             let limit = Limit::new(1);
-            limit.set_default(allowed);
+            limit.set_default(allowed, 97);
             let (seconds, peak) =
                 run_under(limit, tasks, depth, Duration::from_millis(hold_ms)).await;
             assert!(

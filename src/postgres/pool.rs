@@ -250,7 +250,8 @@ impl Pool {
     /// Takes in a new session, and what it shows about the server.
     fn adopt(self: &Arc<Self>, session: Session, slot: Slot, took: Duration) -> Arc<Session> {
         if !self.has_explicit_limit {
-            self.limit.set_default(session.max_connections);
+            self.limit
+                .set_default(session.max_connections, session.unreserved_connections);
         }
         *locked(&session.slot) = Some(slot);
         let mut shortest = locked(&self.connect_time);

@@ -46,6 +46,8 @@ pub(super) struct Session {
     pub(super) quarantined_until: Moment,
     /// The lowest of the connection limits of the server, the database and the role.
     pub(super) max_connections: usize,
+    /// The server's limit without the connections that it reserves for administrators.
+    pub(super) unreserved_connections: usize,
     pub(super) has_plpgsql: bool,
     /// The server has warned that it stopped waiting for a standby to confirm a commit.
     pub(super) unreplicated: Arc<AtomicBool>,
@@ -110,6 +112,7 @@ impl Session {
             max_ttl: Duration::ZERO,
             quarantined_until: Moment::ZERO,
             max_connections: 0,
+            unreserved_connections: 0,
             has_plpgsql: false,
             unreplicated: Arc::clone(&unreplicated),
             slot: Mutex::default(),

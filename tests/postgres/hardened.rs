@@ -48,3 +48,12 @@ async fn the_connection_limit_that_is_readable_still_applies() {
         assert_eq!(locks.holders("job").await.unwrap().len(), 1);
     }
 }
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn connecting_logs_no_error_on_the_server() {
+    let catalogs = "pg_roles, pg_database, pg_language";
+    let (server, locks) = denying(catalogs, "DROP EXTENSION plpgsql").await;
+    locks.lock("job").run(async |_| ()).await.unwrap();
+    assert!(!server.log().contains("ERROR"), "{}", server.log());
+}

@@ -77,16 +77,13 @@ async fn a_cancelled_try_returns_its_session_with_the_right_timeouts() {
 async fn requests_above_the_limit_queue_and_leave_connections_to_others() {
     let (server, locks) = small_server().await;
     let guards = hold(&locks, LIMIT).await;
-    // Opened early, to count before the handle lends connections.
-    let observer = client(&server.url()).await;
     let request = |key| locks.lock(key).run(async |_| sleep(ms(5)).await);
     let mut queued: JoinSet<_> = (100..1_100).map(request).collect();
     assert!(timeout(ms(300), queued.join_next()).await.is_err());
     let sessions =
         "SELECT count(*) - 1 FROM pg_stat_activity WHERE backend_type = 'client backend'";
-    let count = observer.query_one(sessions, &[]).await.unwrap();
-    assert_eq!(count.get::<_, i64>(0), LIMIT);
-    drop((observer, guards));
+    assert_eq!(server.sql(sessions).unwrap(), LIMIT.to_string());
+    drop(guards);
     assert!(completes(queued.join_all()).await.iter().all(Result::is_ok));
     assert_never_full(&server);
     assert!(eventually(secs(10), || server.sql(sessions).unwrap() == "8").await);
@@ -212,6 +209,23 @@ async fn bursts_of_nested_pairs_borrow_connections() {
         assert!(results.iter().all(Result::is_ok));
     }
     assert_never_full(&server);
+}
+
+/// The server reserves three of its connections for superusers.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn the_applications_last_connection_is_not_lent() {
+    for (role_limit, limit) in [(-1, LIMIT), (5, 4)] {
+        let (server, _) = small_server().await;
+        let role = format!("CREATE USER app CONNECTION LIMIT {role_limit}");
+        server.sql(&role).unwrap();
+        let url = server.url().replace("postgres@", "app@");
+        let locks = Locks::connect(&url).await.unwrap();
+        let _guards = hold(&locks, limit).await;
+        let queued = locks.lock("job").acquire();
+        timeout(secs(3), queued).await.unwrap_err();
+        client(&url).await.batch_execute("SELECT").await.unwrap();
+    }
 }
 
 /// A handle with four places in the server's queues, which waits for `count` locks that the returned

@@ -205,34 +205,32 @@ impl Connector {
         let local = session.socket.local_addr().map_err(from_io)?.as_socket();
         let seen = column::<Option<_>>(&row, "client_ip")?.zip(column(&row, "client_port")?);
         session.path = path(local, seen);
-        let (max_connections, has_plpgsql, prepared, _optional, required) = tokio::join!(
+        let (role, database, has_plpgsql, prepared, _optional, required) = tokio::join!(
             biased;
-            connection_limit(session, column(&row, "max_connections")?),
-            optional(session, HAS_PLPGSQL),
+            optional(session, ROLE_LIMIT, column(&row, "shows_roles")?),
+            optional(session, DATABASE_LIMIT, column(&row, "shows_databases")?),
+            optional(session, HAS_PLPGSQL, column(&row, "knows_plpgsql")?),
             session.prepare(),
             session.client.batch_execute(CHECK_CLIENT),
             session.client.batch_execute(DISABLE_TIMEOUTS),
         );
-        session.max_connections = max_connections;
+        let server: i32 = column(&row, "max_connections")?;
+        // No limit is stored as -1.
+        let limits = [Some(server), role, database].into_iter().flatten();
+        session.max_connections = limits.flat_map(usize::try_from).min().unwrap_or(0);
+        let unreserved: i32 = column(&row, "unreserved_connections")?;
+        session.unreserved_connections = usize::try_from(unreserved).unwrap_or(0);
         session.has_plpgsql = has_plpgsql == Some(true);
         session.prepared = prepared?;
         required.map_err(from_postgres)
     }
 }
 
-/// The lowest of the server's limit and those of the role and the database, where they are readable.
-async fn connection_limit(session: &Session, server: i32) -> usize {
-    let (role, database) = tokio::join!(
-        optional(session, ROLE_LIMIT),
-        optional(session, DATABASE_LIMIT)
-    );
-    // No limit is stored as -1.
-    let limits = [Some(server), role, database].into_iter().flatten();
-    limits.flat_map(usize::try_from).min().unwrap_or(0)
-}
-
 /// Reads a value that a hardened server may deny, in a statement of its own.
-async fn optional<T: FromSqlOwned>(session: &Session, sql: &str) -> Option<T> {
+async fn optional<T: FromSqlOwned>(session: &Session, sql: &str, is_available: bool) -> Option<T> {
+    if !is_available {
+        return None;
+    }
     let rows = session.client.query_typed(sql, &[]).await.ok()?;
     rows.first()?.try_get(0).ok()
 }
