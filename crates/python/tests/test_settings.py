@@ -32,9 +32,6 @@ def test_next_max_ttl_limits_the_ttl(fleet, key, monkeypatch):
         ("PREFIX", "app:\r", "carriage return"),
         ("MAX_TTL", "60", "no unit"),
         ("CONNECT_TIMEOUT", "soon", "not a duration"),
-        ("CONNECTION_LIMIT", "many", "whole number"),
-        ("CONNECTION_LIMIT", "0", "between 1 and"),
-        ("CONNECTION_LIMIT", "5", "only to PostgreSQL"),
         ("RESTARTS", "on", "strict"),
         ("TLS_CA", "missing.pem", "No such file"),
         ("TLS_KEY", "-----BEGIN secret", "not its contents"),
@@ -60,6 +57,18 @@ def test_connection_limit_bounds_the_locks_held_at_once(database, key, monkeypat
     for limit, error in [(0, ValueError), (2**64, ValueError), (True, TypeError), ("2", TypeError)]:
         with pytest.raises(error, match="connection_limit"):
             Redlock(database, connection_limit=limit)
+
+
+def test_connection_limit_concerns_only_postgres(fleet, database, key, monkeypatch):
+    for value, cause in [("many", "whole number"), ("0", "between 1 and")]:
+        monkeypatch.setenv("QUORUMLOCK_CONNECTION_LIMIT", value)
+        with pytest.raises(ConfigurationError, match=f"QUORUMLOCK_CONNECTION_LIMIT.*{cause}"):
+            Redlock(database)
+    monkeypatch.setenv("QUORUMLOCK_CONNECTION_LIMIT", "1")
+    with Redlock(fleet.urls) as redlock, redlock.lock(key), redlock.lock(f"{key}:2"):
+        pass
+    with pytest.raises(ConfigurationError, match="only to PostgreSQL"):
+        Redlock(fleet.urls, connection_limit=1)
 
 
 def test_bad_list_is_refused(fleet, database):

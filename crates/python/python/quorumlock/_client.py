@@ -91,7 +91,7 @@ class Redlock:
             restarts=_settings.restarts(restarts),
             timeout=_settings.duration("timeout", timeout),
             connect_timeout=_settings.duration("connect_timeout", connect_timeout),
-            connection_limit=_settings.connection_limit(connection_limit),
+            connection_limit=_settings.connection_limit(connection_limit, urls),
             authorities=_settings.pem("tls_ca", tls_ca),
             identity=_settings.identity(tls_cert, tls_key),
         )

@@ -48,7 +48,7 @@ class Settings:
                 if getattr(self, setting) != getattr(Settings, setting):
                     raise ConfigurationError(f"{_label(setting)} applies only to Redis masters")
         elif self.connection_limit is not None:
-            raise ConfigurationError(f"{_label('connection_limit')} applies only to PostgreSQL")
+            raise ConfigurationError("connection_limit applies only to PostgreSQL")
         elif (self.authorities or self.identity) and not self._schemes & {"rediss", "valkeys"}:
             warnings.warn(
                 "certificates are given, but connections are plaintext: use rediss://", stacklevel=4
@@ -104,13 +104,14 @@ def duration(setting: str, given: Duration | None) -> timedelta | None:
     return _arguments.optional_duration(setting, given)
 
 
-def connection_limit(given: int | None) -> int | None:
-    if given is None and (text := _variable("connection_limit")):
+def connection_limit(given: int | None, urls: list[str]) -> int | None:
+    """Redis clients ignore the variable, since a process may use both backends."""
+    if given is None and (text := _variable("connection_limit")) and Settings(urls).is_postgres:
         with _reading("connection_limit"):
             digits = _native.unquote(text)
             if not digits.isdecimal():
                 raise ConfigurationError(f"{text!r} is not a positive whole number")
-            return connection_limit(int(digits))
+            return connection_limit(int(digits), urls)
     return None if given is None else _arguments.integer("connection_limit", given, 1, 2**31 - 1)
 
 
