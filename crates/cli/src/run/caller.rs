@@ -56,6 +56,7 @@ impl Caller {
 }
 
 /// Blocks until the peer closes, which for a file is never. Returns false if polling fails.
+#[cfg(not(target_vendor = "apple"))]
 fn hangs_up() -> bool {
     // Pipes always report a hangup. Sockets, which Node.js gives its children, need RDHUP.
     #[cfg(target_os = "linux")]
@@ -67,6 +68,21 @@ fn hangs_up() -> bool {
         match poll(&mut [PollFd::new(&stdin, wanted)], None) {
             Err(Errno::INTR) => {}
             result => return result.is_ok(),
+        }
+    }
+}
+
+/// macOS reports a hangup only on request, and stops watching once input arrives, so this asks repeatedly.
+#[cfg(target_vendor = "apple")]
+#[expect(clippy::disallowed_methods, reason = "it has its own thread")]
+fn hangs_up() -> bool {
+    let stdin = stdin();
+    loop {
+        let mut watched = [PollFd::new(&stdin, PollFlags::HUP)];
+        match poll(&mut watched, Some(&rustix::event::Timespec::default())) {
+            Ok(0) | Err(Errno::INTR) => std::thread::sleep(std::time::Duration::from_millis(100)),
+            // A device that cannot be watched reports NVAL.
+            _ => return watched[0].revents().contains(PollFlags::HUP),
         }
     }
 }
