@@ -122,6 +122,10 @@ async fn inspect(world: &World<'_>, redlock: &Redlock, request: &Request) {
 
 /// Whether `master` could vote at `moment`. One that joins the list is quarantined without a fault.
 fn is_past_quarantine(world: &World<'_>, master: usize, moment: Millis) -> bool {
+    // Its quarantine has not begun, just as if the marker were that of another process.
+    if master == 0 && world.plan.group.is_some() && world.group().has_unrecorded_promotion(world) {
+        return false;
+    }
     let reply = world.server_of(master).call(&[b"TIME".into()]).unwrap();
     let then = server_time(&reply).unwrap().minus(span(now() - moment));
     // The timeout covers the drift allowance and the round trip in which a client read the marker.

@@ -130,6 +130,16 @@ impl Group {
         lock(&self.state).primary
     }
 
+    /// Whether the primary's marker is from before its latest promotion.
+    pub(super) fn has_unrecorded_promotion(&self, world: &World<'_>) -> bool {
+        let key = format!("quorumlock:lineage{}", world.tag());
+        let reply = world.server_of(0).call(&[b"GET".into(), key.into()]);
+        let lineage: Option<String> = redis::from_redis_value(reply.unwrap()).unwrap();
+        let state = lock(&self.state);
+        let node = &state.nodes[&state.primary];
+        node.previous.is_some() && lineage != Some(node.id.to_string())
+    }
+
     /// The server that a client reaches at the address of `index`.
     pub(super) fn server_at(&self, index: usize) -> &Arc<Memory> {
         let is_taken = self.faults.is_active(Kind::Outsider(index));
