@@ -263,6 +263,14 @@ def test_marker_counts_during_the_fault(site, marker, is_granted):
         assert site.is_granted() == is_granted
 
 
+@pytest.mark.parametrize(("max_ttl", "is_granted"), [(1000, True), (600_000, False)])
+def test_client_that_cannot_write_dates_a_restart_by_the_uptime(site, max_ttl, is_granted):
+    site.mark(seconds_ago=3600, run_id="a" * 40, max_ttl=max_ttl)
+    servers.wait_until(lambda: site.admin.info()["uptime_in_seconds"] > 2)
+    with acl("resetkeys ~app:* %R~*")(site):
+        assert [site.is_granted(after=60) for _ in range(3)] == [is_granted] * 3
+
+
 def test_quarantine_that_another_client_begins_during_the_fault(site):
     with full(site):
         assert site.is_granted()

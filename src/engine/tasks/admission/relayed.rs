@@ -75,9 +75,12 @@ impl<'a> RelayedReading<'a> {
             clearance.is_waived = marker.is_none();
             return (clearance, Vec::new());
         }
-        let is_storable = |(new, _): &(Snapshot, _)| may_write || new.stored == old.stored;
-        let Some((new, mut judgement)) = self.admit(editor, earlier, now).filter(is_storable)
-        else {
+        // The uptime shows every client that such a quarantine is over, so it needs no record.
+        let is_inherited = marker.is_some_and(|it| it.run_id != old.report.facts.run_id);
+        let holds = |(new, judgement): &(Snapshot, Judgement)| {
+            may_write || new.stored == old.stored || is_inherited && judgement.from <= now
+        };
+        let Some((new, mut judgement)) = self.admit(editor, earlier, now).filter(holds) else {
             clearance.handle_fault(Fault::new(FaultKind::NotAdmitted), given, &config, waives);
             return (clearance, Vec::new());
         };
