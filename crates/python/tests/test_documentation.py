@@ -25,6 +25,14 @@ def test_snippets_run(program):
         )
 
 
+def test_readme_program_runs(program):
+    (code,) = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+    with servers.redis() as master:
+        code, urls = re.subn(r"redis://[\w.:]+", master.url, code)
+        assert urls == 1
+        program(code, before=QUIET).finish("charging\n")
+
+
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("pool", ["prefork", pytest.param("threads", marks=pytest.mark.wide)])
 def test_celery_charges_as_documented(pool):
