@@ -84,7 +84,9 @@ async fn requests_above_the_limit_queue_and_leave_connections_to_others() {
         "SELECT count(*) - 1 FROM pg_stat_activity WHERE backend_type = 'client backend'";
     assert_eq!(server.sql(sessions).unwrap(), LIMIT.to_string());
     drop(guards);
-    assert!(completes(queued.join_all()).await.iter().all(Result::is_ok));
+    while let Some(result) = completes(queued.join_next()).await {
+        result.unwrap().unwrap();
+    }
     assert_never_full(&server);
     assert!(eventually(secs(10), || server.sql(sessions).unwrap() == "8").await);
 }
