@@ -88,7 +88,7 @@ pub struct Examination {
     pub class: FaultClass,
     /// The verdict for all [safety claims](Claim::SAFETY) together.
     pub verdict: Verdict,
-    /// What was tried in vain, what breaks, or why that is unknown.
+    /// The faults that caused no violation, the violation, or why the verdict is unknown.
     pub description: String,
     /// Present if the verdict is `Broken`.
     pub counterexample: Option<Counterexample>,
