@@ -15,7 +15,11 @@ const BY_TEXT: [(&str, FaultKind, &str); 9] = [
     (
         "password missing",
         FaultKind::Auth,
-        "give it in the URL, in PGPASSWORD, or in ~/.pgpass with mode 0600",
+        if cfg!(windows) {
+            r"give it in the URL, in PGPASSWORD, or in %APPDATA%\postgresql\pgpass.conf"
+        } else {
+            "give it in the URL, in PGPASSWORD, or in ~/.pgpass with mode 0600"
+        },
     ),
     (
         "did not use channel binding",

@@ -301,3 +301,15 @@ def test_postgres_finds_the_files_of_libpq(
     assert rival.is_refused("--masters", f"{url}&password=secret&sslrootcert={certificate}")
     child.proceed()
     child.finish()
+
+
+def test_postgres_names_the_password_file_of_windows(program, tls_postgres):
+    url = tls_postgres[0].replace("verify-full", "disable")
+    child = program(f"""
+        try:
+            quorumlock.Redlock({url!r}).lock(key, wait=0).acquire()
+        except quorumlock.Error as error:
+            print("named" if "pgpass.conf" in str(error) else error, flush=True)
+    """)
+    child.expect("named")
+    child.finish()
