@@ -278,6 +278,17 @@ def test_quarantine_that_another_client_begins_during_the_fault(site):
         assert not site.is_granted()
 
 
+def test_fault_is_logged_only_if_it_outlasts_the_quarantine(site, caplog):
+    assert site.is_granted()
+    with closed(site):
+        site.restart()
+        with pytest.raises(redis.ConnectionError, match="native client fails"):
+            site.client.lock("app:k", timeout=30).acquire(blocking=False)
+        assert "only by acquisitions" not in caplog.text
+        site.mark(seconds_ago=3600)
+        assert site.is_granted() and "only by acquisitions" in caplog.text
+
+
 def test_new_process_notices_a_promotion_during_the_fault(site):
     site.mark(seconds_ago=3600)
     with full(site), servers.reserved_port() as unused:

@@ -147,12 +147,12 @@ class Server:
     ) -> Verdict:
         self.history.clearance, self.is_untrusted = clearance, False
         self.is_misdirected = fault is not None and fault.kind in (OTHER_SERVER, OTHER_DATABASE)
-        if fault:
+        left, refusal = clearance.quarantine(), ""
+        if not fault:
+            self._handle_recovery()
+        elif not left:  # Just after a restart, it may only be waiting to reconnect.
             message = "%s is checked for restarts only by acquisitions; its native client fails: %s"
             self._report(fault, message)
-        else:
-            self._handle_recovery()
-        left, refusal = clearance.quarantine(), ""
         if left:
             refusal = (
                 f"{self.address} may have lost locks, as in a restart or failover,"
