@@ -211,7 +211,7 @@ impl Pool {
                 }
             }
             let (sender, receiver) = oneshot::channel();
-            (locked(&self.logins).join(sender), receiver)
+            (locked(&self.logins).join(sender, clock::now()), receiver)
         };
         match login {
             Some(login) => self.spawn_login(login, slot),

@@ -71,6 +71,35 @@ async fn a_crowd_on_one_name_shares_a_slow_login() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
+async fn a_crowd_that_gives_up_during_a_slow_login_starts_few_others() {
+    // A refused crowd logs in to look up the holder, and the other one for its first try.
+    let crowd = async |is_refused: bool| {
+        let (server, gate) = (Postgres::start(), Gate::default());
+        let locks = Locks::builder(server.url()).tls(gate.clone());
+        let locks = locks.connect().await.unwrap();
+        let _guard = locks.lock(1).acquire().await.unwrap();
+        // This one stays in the server's queue, and so occupies the second session.
+        let _head = tokio::spawn(locks.lock(1).acquire());
+        gate.is_closed.store(!is_refused, SeqCst);
+        let request = |_| locks.lock(1).wait(ms(2_500)).acquire();
+        let waits: JoinSet<_> = (0..1_000).map(request).collect();
+        sleep(ms(1_500)).await;
+        gate.is_closed.store(true, SeqCst);
+        let _uses_any_idle_session = timeout(ms(300), locks.lock(3).acquire()).await;
+        for result in completes(waits.join_all()).await {
+            assert!(result.unwrap_err().is_wait_timeout());
+        }
+        gate.is_closed.store(false, SeqCst);
+        eventually(secs(1), || gate.logins.load(SeqCst) >= 20).await;
+        let _next = completes(locks.lock(2).acquire()).await.unwrap();
+        gate.logins.load(SeqCst)
+    };
+    let logins = [crowd(false).await, crowd(true).await];
+    assert!(logins.iter().all(|count| *count < 20), "{logins:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_request_takes_the_first_connection_that_comes_free() {
     let (database, gate) = (Postgres::shared().database(), Gate::default());
     let locks = Locks::builder(database.url()).tls(gate.clone());

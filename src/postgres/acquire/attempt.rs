@@ -96,7 +96,12 @@ impl Acquisition<'_> {
             if !blocking {
                 self.pool.cleaned_up(self.key.id).await;
             }
-            self.pool.checkout(self.slot().await?).await
+            let slot = self.slot().await?;
+            // A whole crowd can get here at once, too late to use the logins that it would start.
+            if self.time_left_with_grace().is_zero() {
+                return Err(Fault::new(FaultKind::Timeout));
+            }
+            self.pool.checkout(slot).await
         };
         with_timeout(self.time_left_with_grace(), checkout).await
     }
