@@ -63,11 +63,7 @@ const BUGS: &[(&str, &str, &str)] = &[
         "Err::<(), _>(Fault::new(FaultKind::Timeout))",
     ),
     // A group's grant counts without a confirmation.
-    (
-        "Holders",
-        "&unconfirmed",
-        "if request.creates().is_some() { &None } else { &unconfirmed }",
-    ),
+    ("Holders", "&unconfirmed", UNCONFIRMED_GRANT),
     // A group's extension counts without a confirmation.
     (
         "Holders",
@@ -92,8 +88,12 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("Backing", "ids.is_disjoint(known)", "false"),
 ];
 
-/// The expressions whose bugs random plans rarely show, each with the test whose plan does.
+const UNCONFIRMED_GRANT: &str = "if request.creates().is_some() { &None } else { &unconfirmed }";
+
+/// The bugs that random plans rarely show, each with the test whose plan does. A bug is named by
+/// its expression, or by its replacement if another bug has the same expression.
 const PINNED: &[(&str, &str)] = &[
+    (UNCONFIRMED_GRANT, "a_stale_primary_grants_no_new_lock"),
     (
         "matches!(self.reply_to, ReplyTo::Task(_))",
         "a_quarantine_starts_only_when_the_old_primary_has_lost_its_majority",
@@ -155,10 +155,11 @@ fn every_planted_client_bug_is_caught() {
     }";
     fs::write(copy.join("src/lib.rs"), read("src/lib.rs") + is_planted).expect("a writable copy");
     let mut faults = Vec::new();
-    for (index, (check, original, _)) in BUGS.iter().enumerate() {
+    for (index, (check, original, mutated)) in BUGS.iter().enumerate() {
         let mut search = cargo_in(&copy);
         search.args("test --profile histories -p quorumlock --features testing --lib".split(' '));
-        let (test, evidence) = match PINNED.iter().find(|pinned| pinned.0 == *original) {
+        let names = [*original, *mutated];
+        let (test, evidence) = match PINNED.iter().find(|pinned| names.contains(&pinned.0)) {
             Some((_, test)) => (*test, format!("Violation {{ check: {check},")),
             None => ("random_histories", format!("{check}, shrunk from ")),
         };
