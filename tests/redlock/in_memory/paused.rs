@@ -39,10 +39,16 @@ async fn tasks_of_two_handles_take_turns() {
     let masters = masters().await;
     let handles = [masters.handle(), masters.another().await.unwrap()];
     let turn = |number: usize| {
-        let lock = handles[number % 2].lock("a").wait(secs(25));
-        lock.while_held(|_| sleep(secs(1)))
+        // The wait ends during a turn. At a release, the last attempt could win or lose.
+        let lock = handles[number % 2].lock("a").wait(ms(24_500));
+        lock.while_held(|_| async {
+            sleep(secs(1)).await;
+            Instant::now()
+        })
     };
     let results = (0..40).map(turn).collect::<JoinSet<_>>().join_all().await;
+    let ends = Vec::from_iter(results.iter().flatten().copied());
+    assert!(ends.is_sorted_by(|a, b| *a + secs(1) <= *b), "{ends:?}");
     let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
     assert_eq!(errors.len(), 15);
     assert!(errors.iter().all(Error::is_held), "{errors:?}");
