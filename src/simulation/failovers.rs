@@ -56,32 +56,30 @@ fn a_stale_primary_gives_two_holders_only_without_confirmed_writes() {
     }
 }
 
-/// Each client sees only its own primary, and takes the lock at the same moments as the other.
-/// Neither can list links, and no hold is extended. So only the confirmation of a grant keeps
-/// them apart.
+/// The holder follows a failover, and its key expires on the old primary. Only then does an idle
+/// client ask there. It cannot list links, so only the confirmation of its grant stops it.
 #[test]
 fn a_stale_primary_grants_no_new_lock() {
     let hidden = OTHERS.chain(NODES.skip(1));
-    let mut faults = Vec::from_iter(hidden.map(|server| cut(Some(0), server, 1_400, FOREVER)));
+    let mut faults = Vec::from_iter(hidden.map(|server| cut(Some(1), server, 1_000, FOREVER)));
     faults.extend([
-        cut(Some(1), NODES.start, 1_400, FOREVER),
-        Fault(Failover(PROMOTED, 0), 1_400, FOREVER),
+        cut(Some(0), NODES.start, 1_000, FOREVER),
+        Fault(Failover(PROMOTED, 0), 1_000, FOREVER),
     ]);
-    let brief = Client {
-        aligned: true,
-        ..client(Exclusive, 400, 500)
-    };
+    let asks_at = 6_000;
     for topology in TOPOLOGIES {
         let mut plan = contended(topology, true, faults.clone());
-        plan.clients = vec![brief.clone(); 2];
+        plan.clients[1] = Client {
+            aligned: true,
+            wait: 0,
+            ..client(Exclusive, 20, asks_at)
+        };
         plan.group.as_mut().unwrap().lists_links = false;
         let report = world::run(&plan, false);
         assert!(report.violations.is_empty(), "{:?}", report.violations);
-        let holds = &report.history.holds;
-        let (early, late): (Vec<_>, Vec<_>) = holds.iter().partition(|it| it.until < 1_400 + TTL);
-        assert!(early.iter().any(|it| it.request.client == 0), "{holds:?}");
-        assert!(!late.is_empty(), "{topology:?}: {holds:?}");
-        assert!(late.iter().all(|it| it.request.client == 1), "{holds:?}");
+        let last = report.history.holds.last().unwrap();
+        assert_eq!(last.request.client, 0, "{topology:?}: {last:?}");
+        assert!(last.until >= plan.duration, "{topology:?}: {last:?}");
     }
 }
 
