@@ -23,10 +23,11 @@
 //! ```
 //!
 //! # Guarantees
-//! Two guards of one key are never held at once unless both are shared, provided the server stays
-//! the same: a failover drops every lock. When a session ends, its lock is released and its holder
-//! notified immediately. When the network fails silently, the server keeps the lock for a
-//! [TTL](Lock::ttl) and the holder is notified before that, unless [`Guard::loss_may_be_late`].
+//! Two sessions never hold one key at once, unless both locks are shared. But a failover drops every
+//! lock, and when a session is terminated, the next holder can start before the first is notified.
+//! When the network fails silently, the server keeps the lock for a [TTL](Lock::ttl) and the holder is
+//! notified before that, unless [`Guard::loss_may_be_late`]. "Ways to get two holders", in the
+//! repository's `docs/guarantees.md`, lists every case.
 //!
 //! Names map to the same numbers as in sqlx's `PgAdvisoryLock`. [`Key::number`] returns the number
 //! for other clients to pass to `pg_advisory_lock`.
