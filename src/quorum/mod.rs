@@ -3,6 +3,11 @@
 //! This module is public so that the simulator and other tools can run the same code as the client.
 //! Applications use the types at the crate root.
 //!
+//! If Redlock is new to you, begin with `docs/algorithm.md` in the repository, which follows one lock
+//! through these types and shows why it is safe. `examples/algorithm.rs` is a small client that
+//! drives an [`AcquireRound`] over redis-rs. The algorithm itself is in five files of this module:
+//! `tally.rs`, `lease.rs`, `acquire.rs`, `extend.rs` and `release.rs`.
+//!
 //! There is no `async`, clock or source of randomness here. Time is passed in as a [`Moment`] and
 //! random numbers as integers; requests and decisions are returned.
 //!

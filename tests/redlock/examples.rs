@@ -138,6 +138,74 @@ fn fenced() {
     assert!(third.starts_with(refused), "{stdout}");
 }
 
+/// Redlock by hand and the real client exclude each other.
+mod algorithm {
+    use crate::fixture::{GENEROUS, connect_all_with, patient, prolong};
+    use quorumlock::Released;
+    use quorumlock_masters::Fleet;
+    use std::io::{BufRead, BufReader};
+    use std::process::{Command, Stdio};
+
+    const KEY: &str = "job";
+
+    fn example_on(fleet: &Fleet) -> Command {
+        let mut command = Command::new(super::example("algorithm"));
+        command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+        command
+    }
+
+    #[tokio::test]
+    async fn grants_rolls_back_and_excludes_our_client_until_it_releases() {
+        let fleet = Fleet::start(5);
+        let redlock = connect_all_with(patient().masters(fleet.urls())).await;
+        let mut example = example_on(&fleet)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(example.stdout.take().unwrap()).lines();
+        let mut next_line = || lines.next().unwrap().unwrap();
+
+        let grant = next_line();
+        let validity = grant.strip_prefix("Alice holds the lock for ").unwrap();
+        let validity_ms: u64 = validity.strip_suffix(" ms").unwrap().parse().unwrap();
+        assert!(validity_ms <= 10_000 - 102, "{grant}");
+
+        assert_eq!(
+            next_line(),
+            "Bob has no lock (Refused); keys rolled back: 2"
+        );
+        assert!(next_line().starts_with("Press Enter"));
+        prolong(&fleet, KEY);
+        assert_eq!(fleet.holders(KEY).len(), 3, "only Alice's quorum is left");
+
+        let refusal = redlock.lock(KEY).try_acquire().await.unwrap_err();
+        assert!(refusal.is_held(), "{refusal}");
+
+        drop(example.stdin.take());
+        assert_eq!(next_line(), "Alice has released the lock");
+        assert!(example.wait().unwrap().success());
+        fleet.assert_no_key(KEY, GENEROUS);
+        drop(redlock.lock(KEY).try_acquire().await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn is_refused_while_our_client_holds() {
+        let fleet = Fleet::start(5);
+        let redlock = connect_all_with(patient().masters(fleet.urls())).await;
+        let guard = redlock.lock(KEY).acquire().await.unwrap();
+        fleet.assert_key_on_all(KEY, GENEROUS);
+
+        let output = example_on(&fleet).output().unwrap();
+
+        assert_eq!(
+            String::from_utf8_lossy(&output.stdout),
+            "Alice has no lock (Refused); keys rolled back: 0\n"
+        );
+        assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    }
+}
+
 mod web {
     use quorumlock_masters::{Fleet, Server};
     use std::io::{BufRead, BufReader, Read, Write};

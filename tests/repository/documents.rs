@@ -110,6 +110,31 @@ fn every_guarantee_names_tests_that_exist() {
     );
 }
 
+/// The book cannot link to the sources, so each step of the algorithm names its functions and files.
+#[test]
+fn the_steps_of_the_algorithm_name_functions_that_exist() {
+    let page = read("docs/algorithm.md");
+    let steps = Vec::from_iter(page.lines().filter(|line| line.starts_with("Code: ")));
+    assert_eq!(steps.len(), 6, "has the page's format changed?");
+
+    let mut faults = Vec::new();
+    for step in steps {
+        // Backwards, because a file is named after the functions that are in it.
+        let mut code = String::new();
+        for name in backticked(step).iter().rev() {
+            let Some((type_name, function)) = name.split_once("::") else {
+                code = read(name);
+                continue;
+            };
+            let definition = [format!("impl {type_name} "), format!("fn {function}(")];
+            if !definition.iter().all(|part| code.contains(part)) {
+                faults.push(format!("docs/algorithm.md: `{name}` is not in that file"));
+            }
+        }
+    }
+    report(&faults);
+}
+
 #[test]
 fn documented_regression_cases_match_the_tests() {
     const CASES: &str = "tests/repository/cases.md";
