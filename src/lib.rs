@@ -22,33 +22,44 @@
 //!
 //! The lock is held while a majority of the masters (a *quorum*) stores its random *owner token*
 //! under the resource's key. It is extended while the work runs, and expires after its TTL if the
-//! holder crashes. If the lock is lost, the work is cancelled before another client can acquire it.
-//!
-//! # Guarantees and limits
-//! As long as a majority of the masters is up, keeps its data and has a clock that runs at about
-//! the client's rate, an exclusive lock has one holder at a time, readers overlap only with readers,
-//! and K permits admit at most K holders. Releasing and extending never affect another client's
-//! lock, and a failed or cancelled acquisition is rolled back.
-//!
-//! No expiring lock can stop a holder that is paused between checking the lock and writing. If that
-//! must never cause a stale write, the resource has to check too: a [fenced](Lock::fenced) lock
-//! provides a fencing token, and [`guarded`] checks it in Redis.
+//! holder crashes. If it cannot be extended, the work is cancelled before the lock expires.
 //!
 //! # Overview
-//! - [`Redlock`] is the handle, [`Builder`] its settings.
-//! - [`Lock`] is a request: [`while_held`](Lock::while_held) runs work under it, and
-//!   [`acquire`](Lock::acquire) returns a guard for a lock that must outlive one call.
+//! Five types are enough to begin with:
+//!
+//! 1. [`Redlock`] is the client. Connect once, and clone it.
+//! 2. [`Lock`] is a request for one lock. [`while_held`](Lock::while_held) runs work under it.
+//! 3. [`Held`] is what that work gets: it says whether the lock is still valid.
+//! 4. [`Guard`] is a held lock that must outlive one call. [`acquire`](Lock::acquire) returns it,
+//!    and dropping it releases the lock.
+//! 5. [`Error`] describes a failure, with each master's [`Answer`]. [`is_held`](Error::is_held)
+//!    tells a busy lock from an outage.
+//!
+//! The rest is there when you need it:
+//!
+//! - [`Builder`] has the client's settings.
 //! - [`shared`](Lock::shared), [`permits`](Lock::permits) and [`run_once`](Lock::run_once) make it a read
 //!   lock, a semaphore or a job that runs once per [`Period`].
-//! - [`Guard`] is a held lock, [`Held`] a view of it for the work.
-//! - [`Error`] describes a failure, with each master's [`Answer`]. [`is_held`](Error::is_held) tells
-//!   a busy lock from an outage.
 //! - [`Owner`] makes locks reentrant.
 //! - [`Holder`] says who has a lock, and [`Election`] elects a leader.
 //! - [`blocking`] is this client for synchronous code.
 //! - [`any`] is one interface over these locks and those in PostgreSQL.
 //! - [`guarded`] has writes that reject a stale holder.
-//! - [`quorum`] has the protocol itself, as state machines without I/O.
+//! - [`quorum`] has the algorithm itself, as state machines without I/O.
+//!
+//! # Guarantees and limits
+//! An exclusive lock has one holder at a time, readers overlap only with readers, and K permits
+//! allow at most K holders, whichever messages are lost and whichever clients crash. Releasing and
+//! extending never affect another client's lock, and a failed or cancelled acquisition is rolled back.
+//!
+//! A minority of the masters may be down, but **one master that loses a key unnoticed can allow a
+//! second holder**, as after an eviction, a flush or a clock step. The first holder's work then goes
+//! on until an extension reveals the loss. "Ways to get two holders", in the repository's
+//! `docs/guarantees.md`, lists every case and what prevents it.
+//!
+//! No expiring lock can stop a holder that is paused between checking the lock and writing. If that
+//! must never cause a stale write, the resource has to check too: a [fenced](Lock::fenced) lock
+//! provides a fencing token, and [`guarded`] checks it in Redis.
 //!
 //! # Features
 //! | feature | adds |

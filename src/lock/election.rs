@@ -194,7 +194,7 @@ impl fmt::Debug for Election {
 pub struct Leadership(Guard);
 
 impl Leadership {
-    /// The number of its [fencing token](Guard::fence): greater than all earlier terms, with gaps.
+    /// The number of its [fencing token](Guard::fence). Terms grow as those tokens do, with gaps.
     pub fn term(&self) -> u64 {
         self.0.fence().map_or(0, Fence::number)
     }

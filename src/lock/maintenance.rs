@@ -41,7 +41,8 @@ pub enum Restarts {
     ///
     /// Such a handle admits no master, so it cannot fix the maximum TTL of a new deployment.
     ReadOnly,
-    /// Disables restart detection; for masters that persist every write (`appendfsync always`).
+    /// Disables restart detection. That is safe only for masters that persist every write
+    /// (`appendfsync always`), and never fail over or return without their data.
     Off,
 }
 

@@ -220,10 +220,12 @@ impl Lock {
 
     /// Requests a fencing token for each resource.
     ///
-    /// The token is greater than all earlier ones for that resource, so the resource can reject
-    /// stale holders; see [`Guard::fence`] and [`guarded`](crate::guarded). It costs a second round
-    /// trip only if the masters' counters differ. Each fenced resource leaves a counter on each
-    /// master, which is permanent unless fencing storage is bounded.
+    /// The token is greater than all earlier ones for that resource, unless too many masters have
+    /// [lost their counters](Guard::fence_may_repeat). So the resource can reject stale holders; see
+    /// [`Guard::fence`] and [`guarded`](crate::guarded).
+    ///
+    /// It costs a second round trip only if the masters' counters differ. Each fenced resource leaves
+    /// a counter on each master, which is permanent unless fencing storage is bounded.
     pub fn fenced(mut self) -> Self {
         self.fenced = true;
         self

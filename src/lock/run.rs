@@ -148,6 +148,10 @@ impl Lock {
     /// current await point. `Ok` means that the work finished within the validity and that the
     /// release did not detect a loss. A release that times out still yields `Ok`.
     ///
+    /// If extensions fail, the work is dropped before the lock expires. But it can overlap the next
+    /// holder's work if the process is paused, if it blocks without awaiting, or if the keys are
+    /// deleted or [lost](crate#guarantees-and-limits), which only the next extension reveals.
+    ///
     /// # Errors
     /// - As [`acquire`](Self::acquire); the work did not start.
     /// - [`ErrorKind::Lost`](crate::ErrorKind::Lost), with the resource and each master's last

@@ -78,8 +78,8 @@ pub(crate) struct Globals {
     /// default quarantines a restarted master for the maximum TTL, and uses a new deployment
     /// immediately if all masters are reachable. strict makes a new deployment wait too, for the
     /// maximum TTL or `masters admit`. watchful rechecks each master on every acquisition, which
-    /// also detects a flush. off disables the checks, and is safe only if every write is fsynced.
-    /// Use the same policy on all clients.
+    /// also detects a flush. off disables the checks, and is safe only if every write is fsynced and
+    /// no master ever fails over or returns without its data. Use the same policy on all clients.
     #[arg(long, global = true, value_name = "HOW", value_parser = restarts)]
     pub(crate) restarts: Option<Restarts>,
     /// Per-master reply timeout (default: TTL/10, between 50ms and 1s) [variable:
@@ -276,7 +276,7 @@ pub(crate) struct Acquire {
     pub(crate) wait: Wait,
     #[command(flatten)]
     pub(crate) sharing: Sharing,
-    /// Also print a fencing token, greater than all earlier ones for this resource
+    /// Also print a fencing token, which increases with each holder of this resource
     #[arg(long)]
     pub(crate) fenced: bool,
     /// Text shown to others beside this host and pid; at most 512 bytes
