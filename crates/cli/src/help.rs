@@ -51,7 +51,9 @@ Examples:
   quorumlock run invoice:4821 --wait 10s --ttl 1m -- python3 charge.py
   quorumlock run deploy --report - -- sh -c 'make && make install'
 
-A name has one --once-per record. Give each job its own, around a common lock:
+A name has one --once-per record. Give each job its own, around a common lock.
+Set QUORUMLOCK_MASTERS for this: the inner run does not inherit --masters or any
+other option.
   quorumlock run backup --once-per day -- quorumlock run repo -- ./backup.sh
   quorumlock run prune --once-per week -- quorumlock run repo -- ./prune.sh
 
@@ -68,21 +70,27 @@ Environment and signals:
   Type=notify needs NotifyAccess=all.
 
 Process group and terminal:
-  COMMAND has its own process group, which gets the terminal. If it exits with 0
-  after Ctrl-C, so does quorumlock; any other end interrupts the caller too.
-  But at a terminal on Linux, it stays in its caller's group if another process
-  may want the keyboard: standard input is redirected, standard output is a
-  pipe, INT is ignored, or a caller does more than wait for a child. Then
-  `kill 0` reaches the caller, and Ctrl-C always gives status 130.
+  COMMAND usually has its own process group, which gets the terminal. That has
+  two consequences:
+  - If COMMAND answers Ctrl-C with status 0, so does quorumlock, and its caller
+    goes on: make keeps a half-written target, and sh -e runs the next step. Any
+    other end after Ctrl-C interrupts the caller too.
+  - A pager or a prompt in the caller's group can stop that group, quorumlock
+    included, which loses the lock.
+  </dev/null avoids both. At a terminal on Linux, COMMAND stays in its caller's
+  group if another process may want the keyboard: standard input is redirected,
+  standard output is a pipe, INT is ignored, or a caller does more than wait for
+  a child. Then `kill 0` reaches the caller, and Ctrl-C always gives status 130.
   With --signal-child, COMMAND always has its own group and its own status.
 
 When the lock is lost:
   If the masters report that the lock was taken, COMMAND's processes get TERM
-  immediately, and may overlap with the new holder for the grace period. If
-  extensions merely fail, they get TERM when the grace period + 50ms of validity
-  remains. KILL follows after the grace period, and always before the validity
-  ends. The exit status is 76, whatever COMMAND returned. The message and the
-  report include each failing master's last error.
+  immediately. They may overlap with the new holder until that report, which
+  comes with the next extension, and then for the grace period. If extensions
+  merely fail, they get TERM when the grace period + 50ms of validity remains.
+  KILL follows after the grace period, and always before the validity ends. The
+  exit status is 76, whatever COMMAND returned. The message and the report
+  include each failing master's last error.
   A helper process, lock-warden, enforces the deadline even if quorumlock itself
   is killed or suspended.
   If COMMAND and its descendants exit on their own while the lock is valid,
@@ -103,8 +111,10 @@ Limitations:
   quorumlock run …`, not `quorumlock run … -- sudo …`. Work delegated to a
   service (docker run, systemd-run, a job queue, another host) outlives COMMAND.
   If quorumlock and lock-warden are killed together, the kernel kills COMMAND
-  but not its descendants. No lock can stop a write that is already in flight:
-  see the guarantees in the documentation.
+  but not its descendants.
+  No lock can stop a write that is already in flight, and one master that loses
+  the key, as by eviction or a clock step, can allow a second holder. The manual
+  lists every case under \"Ways to get two holders\", in docs/guarantees.md.
 
 The report (--report FILE) is one JSON object:
   resource          the name; resource_base64 if it is not UTF-8

@@ -25,7 +25,7 @@ const STUDY: Groups = &[
     ("Start here", &["serve", "run", "client"]),
     ("Explore", &["list", "export", "search", "sweep", "real"]),
     (
-        "For maintainers of quorumlock",
+        "Check the protocol and its rules",
         &["all", "kinds", "ablate", "exhaust", "soak"],
     ),
 ];
