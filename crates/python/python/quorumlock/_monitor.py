@@ -13,7 +13,7 @@ import warnings
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Self
 
 from . import _clock, _threads
 from ._errors import Error, LockLost, NoQuorum, from_native
@@ -59,13 +59,33 @@ class Health:
 
 @dataclass(slots=True)
 class Wait:
-    """An acquisition in progress."""
+    """An acquisition in progress. One that redis-py makes has only a request."""
 
-    acquisition: Acquisition[object]
+    acquisition: Acquisition[object] | None
     request: Request
-    health: Health
+    health: Health | None
     began: float
     logged_after: float = 0.0
+
+
+class Polling:
+    """Has a wait logged that is not the library's, within the length of a `with` block."""
+
+    _wait: Wait | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.suspend()
+
+    def resume(self, resource: bytes) -> None:
+        self._wait = self._wait or Wait(None, Request(resource, {}), None, _clock.monotonic())
+        monitor().waits[self] = self._wait
+
+    def suspend(self) -> None:
+        if self._wait:
+            monitor().waits.pop(self, None)
 
 
 class Watch:
@@ -199,7 +219,8 @@ class Monitor(Dispatcher):
         used, self._used = self._used, {}
         queues: dict[object, list[Wait]] = {}
         for wait in self.waits.copy().values():
-            used[wait.health] = wait.request.first
+            if wait.health:
+                used[wait.health] = wait.request.first
             queues.setdefault((wait.health, wait.request.names), []).append(wait)
         for watch in self.watches.copy():
             used[watch.health] = watch.request.first
@@ -214,7 +235,8 @@ def _log_long_wait(queue: list[Wait], now: float) -> None:
     waited = now - queue[0].began
     if waited < max(OUTAGE_SECONDS, 4 * queue[0].logged_after):
         return
-    failure = next(filter(None, (wait.acquisition.refusal() for wait in queue)), None)
+    refusals = (wait.acquisition.refusal() for wait in queue if wait.acquisition)
+    failure = next(filter(None, refusals), None)
     refusal = from_native(failure) if failure else None
     if waited < LONG_WAIT_SECONDS and not isinstance(refusal, NoQuorum):
         return

@@ -34,8 +34,9 @@ class Lock(BaseLock, redis.lock.Lock):
     """Replaces `redis.lock.Lock`. `redis` is a `redis.Redis`, or a `Redlock` for several masters.
 
     With a `timeout` the lock expires unless you extend it. With `None`, it is extended until its
-    release, and expires after a crash. A release wakes the waiters, so `sleep` applies only while
-    the holder's key has no expiry.
+    release. It then expires once its process ends, even by a normal exit, or in a long outage. A
+    release wakes the waiters, so `sleep` applies only while they cannot queue, as behind a key
+    without expiry.
 
     `replicas` is the number of replicas behind a Sentinel, Cluster or plain client. A majority of
     the group then confirms each acquisition and extension, and the lock behaves as on a `Redlock`.

@@ -27,6 +27,7 @@ from .._client import Redlock
 from .._connection import Connection
 from .._errors import InvalidArgument, LockLost, NoQuorum, NotALock, Unavailable
 from .._held import Held
+from .._monitor import Polling
 from .._request import LockOptions, Request
 from . import _mirror
 from ._plain import _entering, _PlainLock
@@ -147,8 +148,10 @@ class BaseLock(_PlainLock):
         elif limit == float("inf"):
             limit = None
         if self._redlock:
-            return await self._acquire_on_masters(self._redlock._connection, sleep, limit, token)
-        if server and not (server.is_untrusted and server.verdict.is_current()):
+            with Polling() as polling:
+                via = self._redlock._connection
+                return await self._acquire_on_masters(via, sleep, limit, token, polling)
+        if server and not server.falls_back():
             return await self._acquire_on_server(server, sleep, limit, token)
         options = {} if sleep is None else {"sleep": sleep}
         call = self._replaced.acquire(
@@ -159,7 +162,12 @@ class BaseLock(_PlainLock):
         return acquired
 
     async def _acquire_on_masters(
-        self, via: Connection, sleep: float | None, limit: float | None, token: Any
+        self,
+        via: Connection,
+        sleep: float | None,
+        limit: float | None,
+        token: Any,
+        polling: Polling,
     ) -> bool:
         if token is not None:
             raise InvalidArgument(
@@ -178,7 +186,7 @@ class BaseLock(_PlainLock):
             except LockError as error:
                 if isinstance(self.redis, Redlock) or not isinstance(error.__cause__, NotALock):
                     raise
-            if not await self._poll(sleep, None if limit is None else began + limit):
+            if not await self._poll(sleep, None if limit is None else began + limit, polling):
                 return False
             wait = limit and max(0, began + limit - time.monotonic())
         self.local.expires = _clock.monotonic() + (ttl or 0)

@@ -4,6 +4,7 @@ The observer reads the server itself. If it cannot, or finds another, the redis-
 the reads and writes.
 
 Invariant: no fault outlasts the verdict that it led to, so each is examined again after a minute.
+Only a proxy is remembered, since some of its keys may look as if there were none.
 """
 
 import contextlib
@@ -16,13 +17,18 @@ from redis.exceptions import NoPermissionError, NoScriptError, ResponseError
 from .. import _clock
 from .._errors import Error
 from .._native import Clearance, Operation
-from . import _script
+from . import _mirror, _script
 from ._server import OTHER_DATABASE, OTHER_SERVER, Fault, Server, Verdict
 
 T = TypeVar("T")
 
 # The faults that may last for as long as the observer keeps its socket and its certificates.
 _NEED_NEW_CLIENT = (OTHER_SERVER, "Untrusted", "Auth")
+# The faults that a stalled server or network causes.
+_SILENCES = ("NoQuorum", "Timeout", "Unresponsive", "NotConnected", "NotAdmitted")
+# How often to ask during a stall, and the time for a new connection once the old one has timed out.
+_STALL_POLL_SECONDS, _RECONNECT_SECONDS = 0.1, 2
+_IDENTITY = "run_id", "master_replid", "second_repl_offset"
 _NO_INFO = "INFO is forbidden, or does not identify its process"
 
 
@@ -43,37 +49,71 @@ class Judge:
         """Returns the result of a call to redis-py."""
         raise NotImplementedError
 
+    async def _pause(self, seconds: float) -> None:
+        raise NotImplementedError
+
     async def _judge(self, server: Server, sighting: str) -> Verdict:
         """Returns an empty verdict if the caller must look again."""
         process = await self._process() if sighting.startswith(_script.HIDDEN) else ""
         known = server.verdict
         if known.is_current() and (known.sighting, known.process) == (sighting, process):
             return known
-        if verdict := await self._new_verdict(server, sighting, process):
+        verdict = await self._new_verdict(server, sighting, process)
+        if server.history.is_proxy:  # Perhaps another caller has just found that out.
+            verdict = server.handle_proxy()
+        if verdict:
             server.verdict = verdict
         return verdict or Verdict()
 
     async def _new_verdict(self, server: Server, sighting: str, process: str) -> Verdict | None:
+        if server.history.is_proxy:
+            return None
+
         seen = sighting.replace(_script.HIDDEN, process, 1).split(" ", 3)
         generation = server.generation
         observed, fault = await self._observe(server, *seen)
         if observed and not fault and observed.quarantine() is not None:
             return server.handle_clearance(sighting, process, observed, None)
-        if fault and server.never_trusted(fault):
+        if fault and server.never_trusted(fault.text):
             return server.handle_untrusted()
+
         try:
-            relayed = await self._relay(server, " ".join(seen[:3]), seen[3])
+            relayed = await self._relay(server, seen[:3], seen[3])
         except _UnreadableError as cause:
             server.history.clearance = observed or server.history.clearance
             return server.handle_unwatched(sighting, str(cause))
-        if relayed is None or generation != server.generation:
+        if relayed is None:
             return None
+
+        # Strict mode may refuse just because the observer is silent, so be as patient as redis-py.
+        is_stalled = fault is not None and fault.kind in _SILENCES and not server.is_relayed
+        if is_stalled and server.mode == "strict" and relayed.quarantine():
+            if observed := await self._outwait_stall(server, seen):
+                return server.handle_clearance(sighting, process, observed, None)
+        if generation != server.generation:
+            return None
+
         verdict = server.handle_clearance(sighting, process, relayed, fault)
         # Only now, when the server has its marker: a new observer could treat an empty one as new.
         if fault and fault.kind in _NEED_NEW_CLIENT and server.may_reconnect("observer", seen[0]):
-            server.discard_clients()
+            server.replace_observer()
             return None
         return verdict
+
+    async def _outwait_stall(self, server: Server, seen: list[str]) -> Clearance | None:
+        """Returns the observer's judgement, if it recovers within the client's timeout.
+
+        The relay has outlasted any stall of the server itself, so the time counts from now.
+        """
+        deadline = _clock.monotonic() + _mirror.timeout_of(self.redis) + _RECONNECT_SECONDS
+        while _clock.monotonic() < deadline:
+            observed, fault = await self._observe(server, *seen)
+            if not fault:
+                return observed if observed and observed.quarantine() is not None else None
+            if fault.kind not in _SILENCES:
+                break
+            await self._pause(_STALL_POLL_SECONDS)
+        return None
 
     async def _observe(
         self, server: Server, run_id: str, lineage: str, offset: str, marker: str
@@ -89,19 +129,28 @@ class Judge:
             return None, Fault(type(error).__name__, str(error))
         if not (kind := clearance.fault_kind()):
             history.clearance = clearance
+        if kind in (None, "NoPermission", "Server") or clearance.is_misdirected():
+            server.handle_connected()
         if clearance.is_misdirected():
             place = OTHER_SERVER if kind else OTHER_DATABASE
             return clearance, Fault(place, f"it has reached {place} than the redis-py client")
         return clearance, Fault(kind, clearance.fault() or "") if kind else None
 
-    async def _relay(self, server: Server, process: str, marker: str) -> Clearance | None:
-        """Returns `None` if the server no longer has this process and this marker."""
+    async def _relay(self, server: Server, process: list[str], marker: str) -> Clearance | None:
+        """Returns `None` if this process or this marker is gone, or if it finds a proxy."""
         earlier, began = server.history.clearance, _clock.monotonic()
-        if process.startswith(" "):
+        if not process[0]:
             raise _UnreadableError(_NO_INFO)
-        if not (info := await self._info("all")):  # An ACL can allow single sections.
+
+        info = await self._info("all")
+        if "run_id" not in info:  # An ACL or a proxy can allow single sections.
             info = await self._info("server") | await self._info("replication")
-        if _identity(info) != process or not (stored := await self._call_relay(marker)):
+        if not _describes(info, process):
+            if await self._is_proxy():
+                server.history.is_proxy = True
+            return None
+
+        if not (stored := await self._call_relay(marker)):
             return None
         if not isinstance(stored, list):
             raise _UnreadableError(_text(stored))
@@ -118,6 +167,26 @@ class Judge:
         if records and (reply := await self._call_relay(marker, *itertools.chain(*records))) != 1:
             return judge(may_write=False)[0] if reply else None
         return clearance
+
+    async def _is_proxy(self) -> bool:
+        """Whether INFO disagrees with scripts that surround it on one connection.
+
+        A restart or a failover cannot explain that: the second script would not agree with the
+        first. Nor can an address that leads to several servers, which needs several connections.
+        """
+        with contextlib.suppress(ResponseError):  # A pipeline would not load the script.
+            await self._evaluate(_script.RUN_ID_SHA, _script.RUN_ID_TEXT, (1, self.name))
+
+        for command, script in ("evalsha", _script.RUN_ID_SHA), ("eval", _script.RUN_ID_TEXT):
+            pipeline = self.redis.pipeline(transaction=False)
+            getattr(pipeline, command)(script, 1, self.name)
+            pipeline.info("server")
+            getattr(pipeline, command)(script, 1, self.name)
+            before, info, after = await self._reply(pipeline.execute(raise_on_error=False))
+            if before and not isinstance(before, Exception):
+                named = info.get("run_id") if isinstance(info, dict) else None
+                return bool(before == after and _text(before) != str(named))
+        return False
 
     async def _call_relay(self, *arguments: str) -> Any:
         # The lock's key leads a proxy to the right server.
@@ -150,8 +219,13 @@ class Judge:
 
 def _identity(info: dict[str, object]) -> str:
     """Returns the start of a sighting."""
-    names = "run_id", "master_replid", "second_repl_offset"
-    return " ".join(str(info.get(name, "")) for name in names)
+    return " ".join(str(info.get(name, "")) for name in _IDENTITY)
+
+
+def _describes(info: dict[str, object], process: list[str]) -> bool:
+    """Whether INFO is about this process. Envoy leaves out the fields about replication."""
+    fields = zip(_IDENTITY, process, strict=True)
+    return "run_id" in info and all(str(info.get(name, seen)) == seen for name, seen in fields)
 
 
 def _unparse(info: dict[str, object]) -> str:

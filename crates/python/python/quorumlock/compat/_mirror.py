@@ -74,27 +74,36 @@ def plain_settings(client: Any) -> tuple[str, Options] | None:
         return None
 
 
-def discard(connection: Connection) -> None:
+def replace(connection: Connection) -> None:
+    """The next use gets a new client, which resolves the host and reads the certificates again."""
     for key, redlock in list(_live.items()):
         if redlock._connection is connection:
             _live.pop(key, None)
 
 
-def discard_all(address: str) -> None:
-    """New clients resolve the host and read the certificates again."""
-    for key, _ in list(_live.items()):
-        if without_login(key[1]) == address:
-            _live.pop(key, None)
+def discard(connection: Connection) -> None:
+    """As `replace`, but the client ends with its last lock, and so stops trying to connect."""
+    replace(connection)
+    for kept in list(_kept.values()):
+        for place, redlock in list(kept.items()):
+            if redlock._connection is connection:
+                kept.pop(place, None)
 
 
-def single_for(role: str, client: Any, **settings: Any) -> Connection:
+def timeout_of(client: Any) -> float:
+    """Returns how long the native clients wait for a reply."""
+    timeout: float = client.get_connection_kwargs().get("socket_timeout") or _MAX_TIMEOUT
+    return min(timeout, _MAX_TIMEOUT)
+
+
+def single_for(role: str, client: Any, shard: str = "", **settings: Any) -> Connection:
     try:
         options = _options(client)
     except _UnsupportedError as cause:  # The client was changed after its first lock.
         raise ConfigurationError(f"only redis-py supports {cause}") from None
-    settings["timeout"] = min(options.get("socket_timeout", _MAX_TIMEOUT), _MAX_TIMEOUT)
+    settings |= {"timeout": timeout_of(client), **_settings(options)}
     # No prefix, because the key must be the one that redis-py would use.
-    via = _shared(role, _server_url(options, {}), b"", settings | _settings(options))._connection
+    via = _shared(role, _server_url(options, {}), b"", settings, shard)._connection
     via.health.stop_probing()  # An ACL may deny a probe's keys, and redis-py reports failures.
     return via
 
@@ -123,18 +132,18 @@ def warn_of_fallback(cause: str) -> None:
 
 
 _live = weakref.WeakValueDictionary[tuple[Any, ...], Redlock]()
-# For each role, the client of each database and prefix, from the least recently used.
+# For each role, the client of each database, prefix and shard, from the least recently used.
 _kept: dict[str, dict[object, Redlock]] = {}
 
 
-def _shared(role: str, url: str, prefix: bytes, settings: Options) -> Redlock:
-    identity = (role, url, prefix, *settings.items())
+def _shared(role: str, url: str, prefix: bytes, settings: Options, shard: str = "") -> Redlock:
+    identity = (role, url, prefix, shard, *settings.items())
     if (redlock := _live.get(identity)) is None:
         redlock = Redlock(url, prefix=prefix, **settings)
         resolved = dataclasses.replace(redlock._connection.settings, max_pause=_MAX_PAUSE)
         redlock._connection = Connection(resolved)
         redlock = _live.setdefault(identity, redlock)
-    kept, place = _kept.setdefault(role, {}), (without_login(url), prefix)
+    kept, place = _kept.setdefault(role, {}), (without_login(url), prefix, shard)
     kept.pop(place, None)
     kept[place] = redlock
     for oldest in list(kept)[:-_MAX_KEPT]:

@@ -19,9 +19,9 @@ from redis.exceptions import LockError, LockNotOwnedError, NoPermissionError, Re
 
 from .. import _clock, _statement
 from .._connection import Connection
-from .._errors import Error, LockLost
+from .._errors import Error, LockLost, NoQuorum
 from .._held import Held
-from .._monitor import Watch, monitor
+from .._monitor import Polling, Watch, monitor
 from .._native import Acquisition, Guard
 from .._request import LockOptions, Request
 from . import _mirror, _script
@@ -63,14 +63,12 @@ class _PlainLock(Judge):
     async def _finish(self, via: Connection, acquisition: Acquisition[T], request: Request) -> T:
         raise NotImplementedError
 
-    async def _pause(self, seconds: float) -> None:
-        raise NotImplementedError
-
-    async def _poll(self, sleep: float | None, deadline: float | None) -> bool:
+    async def _poll(self, sleep: float | None, deadline: float | None, polling: Polling) -> bool:
         """Pauses for a holder without expiry. Returns `False` if there is no time for that."""
         pause = self.sleep if sleep is None else sleep
         if deadline is not None and time.monotonic() + pause > deadline:
             return False
+        polling.resume(self._encode(self.name))
         await self._pause(pause)
         return True
 
@@ -92,8 +90,9 @@ class _PlainLock(Judge):
         try:
             _attempt.set(attempt)
             if not await self._try(attempt, token):
-                if not await self._keep_trying(attempt, token, sleep, deadline):
-                    return False
+                with Polling() as polling:
+                    if not await self._keep_trying(attempt, token, sleep, deadline, polling):
+                        return False
             self.local.token, self.local.pid = token, os.getpid()
             return True
         except BaseException as error:
@@ -120,7 +119,12 @@ class _PlainLock(Judge):
             )
 
     async def _keep_trying(
-        self, attempt: Attempt, token: bytes, sleep: float | None, deadline: float | None
+        self,
+        attempt: Attempt,
+        token: bytes,
+        sleep: float | None,
+        deadline: float | None,
+        polling: Polling,
     ) -> bool:
         """Every wait is followed by a try through the client, which has the last word."""
         may_wait, has_waited, has_warned = "w" in attempt.flags, False, False
@@ -135,9 +139,10 @@ class _PlainLock(Judge):
                     has_warned = True
                     _log.warning("waiting for %r: %s", self.name, refusal)
                 await self._pause(min(left, _QUARANTINE_POLL_SECONDS))
-            elif key and may_wait and not (has_waited or attempt.server.is_misdirected):
+            elif key and may_wait and not has_waited and attempt.server.has_queue():
+                polling.suspend()  # The library's wait has its own report.
                 claim, has_waited = await self._claim(attempt, left), True
-            elif may_wait and await self._poll(sleep, deadline):
+            elif may_wait and await self._poll(sleep, deadline, polling):
                 has_waited = False
             else:
                 return False
@@ -155,17 +160,24 @@ class _PlainLock(Judge):
         ttl = milliseconds / 1000 if milliseconds >= _MIN_TTL * 1000 else None
         wait = None if limit == math.inf else limit
         try:
-            via = _mirror.single_for("worker", self.redis, restarts="off")  # Its login is current.
+            via = attempt.server.waiter(self.redis)
             request = Request(attempt.key, LockOptions(ttl=ttl, wait=wait, watchdog=False))
             return (await self._finish(via, via.client.claim(request), request)).encode()
-        except Error:
+        except Error as error:
+            attempt.server.handle_error(error)
+            if isinstance(error, NoQuorum) and attempt.server.may_reconnect("waiter"):
+                attempt.server.replace_waiter()
             return b""
 
     def _roll_back(self, server: Server, key: Any, token: bytes) -> None:
         """Deletes in the background, so that the caller's exception need not wait."""
+        if server.falls_back():
+            return
         with contextlib.suppress(Error, OSError, redis_py.DataError):
-            client = server.observer(self.redis).client  # It is connected already.
-            monitor().when_ready(client.release(self._encode(key), token.decode()), lambda *_: None)
+            # The observer is connected already, but a proxy has none.
+            connect = server.worker if server.history.is_proxy else server.observer
+            release = connect(self.redis).client.release(self._encode(key), token.decode())
+            monitor().when_ready(release, lambda _, error: server.handle_error(error))
 
     async def _try(self, attempt: Attempt, token: bytes) -> bool:
         attempt.key, attempt.refusal, attempt.is_pending = b"", "", True
@@ -219,27 +231,39 @@ class _PlainLock(Judge):
         self, attempt: Attempt, token: bytes, verdict: Verdict
     ) -> tuple[int, str]:
         """Returns the outcome, and the sighting if that has changed."""
+        server, flags = attempt.server, attempt.flags
         expected = _script.NONE if verdict.refusal else verdict.sighting
-        flags = attempt.flags + ("r" if verdict.is_unwatched else "")
-        if attempt.server.mode == "off":
+        if server.mode == "off":
             expected = _script.ANY
+        if "k" in flags and server.may_have_shards():
+            flags += "s"
+        elif verdict.is_unwatched:
+            flags += "r"
+
         ttl = "" if attempt.milliseconds is None else attempt.milliseconds
         claim = [attempt.claim] if attempt.claim else []
         arguments = 1, self.name, token, ttl, expected, flags, *claim
         reply = await self._evaluate(_script.SHA, _script.TEXT, arguments)
         if isinstance(reply, int):
             return reply, ""
-        key, sighting = (text if isinstance(text, str) else text.decode() for text in reply[1:])
+
+        key, seen = (text if isinstance(text, str) else text.decode() for text in reply[1:])
         attempt.key = bytes.fromhex(key)
-        return reply[0], sighting
+        if "s" in flags and reply[0] == _script.GRANTED:
+            attempt.shard = server.shard_of(seen)
+        return reply[0], seen
 
     async def _start_watchdog(self, attempt: Attempt, token: bytes) -> bool:
         """Returns `False` if the key is gone already."""
-        via, key = None, attempt.key
+        server, key = attempt.server, attempt.key
+        via, failure = None, ""
         for _ in range(2):  # After an outage, a new connection is quicker than the old one's retry.
+            if server.falls_back():
+                break
             try:
-                via = attempt.server.worker(self.redis, instead_of=via)
+                via = server.worker(self.redis, attempt.shard, instead_of=via)
                 await self._hold(via, via.client.adopt(key, token.decode()), Request(key, {}))
+                server.handle_connected()
                 return True
             except LockLost:
                 if self._encode(await self._reply(self.redis.get(self.name)) or "") != token:
@@ -248,15 +272,15 @@ class _PlainLock(Judge):
                     "the native client does not find its key: the address leads to two servers,"
                     " or the client has used SELECT instead of `db`"
                 )
-                if not attempt.server.may_reconnect("worker"):
+                if not server.may_reconnect("worker"):
                     break
             except Error as error:
                 failure = str(error)
-        if acquired := await self._run_script(
-            Attempt(self, attempt.server, None, "", token), token
-        ):
+                server.handle_error(error)
+
+        if acquired := await self._run_script(Attempt(self, server, None, "", token), token):
             self.local.held = None
-            if not attempt.server.is_untrusted:  # That has its own warning.
+            if not server.falls_back():  # That has its own warning.
                 _log.warning(
                     "%r never expires, as in redis-py; no watchdog: %s", self.name, failure
                 )

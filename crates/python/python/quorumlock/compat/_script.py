@@ -11,14 +11,15 @@ import hashlib
 DENIED, GRANTED, CHANGED, DENIED_AND_CHANGED = range(4)
 # In place of a sighting: nothing is checked, or nothing matches.
 ANY, NONE = "", "!"
-# How a sighting begins where scripts cannot call INFO.
-HIDDEN = "? ? ?"
+# Where scripts cannot call INFO: each of its fields, and how a sighting begins.
+REFUSED, HIDDEN = "?", "? ? ?"
 
 # ARGV: the token; milliseconds or ''; the sighting; flags; and the token under which this attempt
 # has the key already, if it does.
 # Flags: `k` asks for the key after a grant, `w` after a denial; `q` also yields to its queue.
 # `u` says that the token is unique. `r` says that an ACL may forbid our own keys.
-# Returns an outcome, alone or with the key in hexadecimal and the new sighting.
+# `s` asks for the server's run ID after a grant.
+# Returns an outcome, alone or with the key in hexadecimal and the new sighting or that run ID.
 TEXT = r"""
 local key, token, ttl, expected, flags, claim = KEYS[1], unpack(ARGV)
 
@@ -73,7 +74,7 @@ else
   local seen = change()
   if seen then redis.call('del', key); return reply(2, false, seen) end
 end
-return reply(1, flags:find('k') ~= nil)
+return reply(1, flags:find('k') ~= nil, flags:find('s') and field(read('info', 'server'), 'run_id'))
 """
 SHA = hashlib.sha1(TEXT.encode(), usedforsecurity=False).hexdigest()
 
@@ -116,3 +117,10 @@ end
 return replies
 """
 RELAY_SHA = hashlib.sha1(RELAY_TEXT.encode(), usedforsecurity=False).hexdigest()
+
+# Returns the run ID of the server that has KEYS[1], or ''.
+RUN_ID_TEXT = r"""
+local info = redis.pcall('info', 'server')
+return type(info) == 'string' and info:match('\nrun_id:(%S*)') or ''
+"""
+RUN_ID_SHA = hashlib.sha1(RUN_ID_TEXT.encode(), usedforsecurity=False).hexdigest()

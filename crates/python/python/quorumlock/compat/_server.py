@@ -5,6 +5,7 @@ thread and no descriptor.
 """
 
 import os
+import re
 import weakref
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -23,6 +24,12 @@ _MILLISECOND = timedelta(milliseconds=1)
 # How long a verdict lasts, and one that refuses.
 RECHECK_SECONDS, _PROVISIONAL_SECONDS = 60, 1
 OTHER_SERVER, OTHER_DATABASE = "another server", "another database"
+_UNNOTICED = "a restart of %s would go unnoticed, without a quarantine: %s"
+# How the library says that a certificate or a cipher rules out TLS. rustls gives it only texts.
+_TLS_REFUSAL = re.compile(
+    "certificate not trusted|the (client certificate|client key|certificates?) "
+    "|requires a client certificate|no TLS cipher"
+)
 
 
 @dataclass(slots=True)
@@ -37,6 +44,8 @@ class Attempt:
     claim: bytes = b""
     # The key as it is stored, if the library can extend it or wait for it.
     key: bytes = b""
+    # Which worker can extend that key.
+    shard: str = ""
     # Why the server may not grant, if so.
     refusal: str = ""
     # Whether the server may have the token.
@@ -78,6 +87,10 @@ class History:
     # For applications that create a client per request.
     latest: "Server | None" = None
     policy_due_at: float = 0
+    # Whether INFO describes another server than the one that has a lock's key, or none.
+    is_proxy: bool = False
+    # The first process that `Server.shard_of` was given.
+    first_run_id: str | None = None
     warnings: set[str] = field(default_factory=set)
 
 
@@ -92,19 +105,24 @@ class Server:
         self.watched_ms = min([_WATCHED_TTL, *self._limits]) // _MILLISECOND
         self.history = _histories.setdefault(self.address, History())
         self.verdict = Verdict()
-        # Whether only redis-py accepts the server's certificate.
+        # Whether only redis-py can complete TLS with the server.
         self.is_untrusted = False
         # Whether the native clients reach another server or database.
         self.is_misdirected = False
-        # How often they were discarded.
+        # Whether the redis-py client stands in for the observer.
+        self.is_relayed = False
+        # How often the observer was replaced.
         self.generation = 0
-        self._was_observed = False
+        self._was_connected = False
+        # Whether the address has moved since the worker connected, as after a change in DNS.
+        self._has_moved = False
         # The keys in `history.warnings` of the faults that have not ended.
         self._faults: set[str] = set()
         # For each role, the process that its latest reconnect was to reach, and the next time.
         self._reconnects: dict[str, tuple[str, float]] = {}
         self._observer: weakref.ref[Connection] | None = None
-        self._worker: weakref.ref[Connection] | None = None
+        # By the result of `shard_of`.
+        self._workers = weakref.WeakValueDictionary[str, Connection]()
 
     def observer(self, client: Any) -> Connection:
         """Returns the client that judges the server, and records a restart even while idle."""
@@ -120,15 +138,47 @@ class Server:
         self._observer = weakref.ref(via)
         return via
 
-    def worker(self, client: Any, *, instead_of: Connection | None = None) -> Connection:
-        """Returns the client that waits and extends. It leaves the quarantine to the script."""
+    def worker(
+        self, client: Any, shard: str = "", *, instead_of: Connection | None = None
+    ) -> Connection:
+        """Returns the client that waits and extends. It leaves the quarantine to the script.
+
+        Each shard has its own, because a client merges extensions into one script, which a proxy
+        routes by its first key.
+        """
         if instead_of:
-            _mirror.discard(instead_of)
-        via = self._worker() if self._worker else None
+            _mirror.replace(instead_of)
+        via = self._workers.get(shard)
         if via is None or via is instead_of:
-            via = _mirror.single_for("worker", client, restarts="off")
-            self._worker = weakref.ref(via)
+            via = self._workers[shard] = _mirror.single_for("worker", client, shard, restarts="off")
         return via
+
+    def waiter(self, client: Any) -> Connection:
+        """As `worker`, but with the current login, since a wait opens another connection."""
+        via = self._workers[""] = _mirror.single_for("worker", client, restarts="off")
+        return via
+
+    def may_have_shards(self) -> bool:
+        """Without restart protection, no judgement would find a proxy."""
+        if self.history.first_run_id == _script.REFUSED:  # Asking again would fill the ACL's log.
+            return False
+        return self.history.is_proxy or self.mode == "off"
+
+    def shard_of(self, run_id: str) -> str:
+        """Without a known proxy the first process has no name, and needs no extra worker."""
+        if self.history.is_proxy:
+            return run_id
+        if self.history.first_run_id is None:
+            self.history.first_run_id = run_id
+        return "" if run_id == self.history.first_run_id else run_id
+
+    def falls_back(self) -> bool:
+        """Whether locks are left to redis-py, until TLS is due to be tried again."""
+        return self.is_untrusted and self.verdict.is_current()
+
+    def has_queue(self) -> bool:
+        """Whether a native client can wait for this server's keys."""
+        return not (self.is_misdirected or self.history.is_proxy or self.falls_back())
 
     def may_reconnect(self, role: str, run_id: str = "") -> bool:
         """Allows it once a minute for each server process, since it may not help."""
@@ -137,16 +187,39 @@ class Server:
             self._reconnects[role] = run_id, _clock.monotonic() + RECHECK_SECONDS
         return is_due
 
-    def discard_clients(self) -> None:
-        _mirror.discard_all(self.address)
-        self._worker = None
+    def replace_observer(self) -> None:
+        """The worker is left alone: its socket may work, where a new one would fail."""
+        if self._observer and (observer := self._observer()):
+            _mirror.replace(observer)
         self.generation += 1
+
+    def replace_waiter(self) -> None:
+        if waiter := self._workers.get(""):
+            _mirror.replace(waiter)
+
+    def _discard_observer(self) -> None:
+        if self._observer and (observer := self._observer()):
+            _mirror.discard(observer)
+        self.generation += 1
+
+    def _discard_workers(self) -> None:
+        for worker in list(self._workers.values()):
+            _mirror.discard(worker)
+        self._workers.clear()
+
+    def handle_connected(self) -> None:
+        """The server has answered a native client."""
+        self._was_connected, self.is_untrusted = True, False
 
     def handle_clearance(
         self, sighting: str, process: str, clearance: Clearance, fault: Fault | None
     ) -> Verdict:
         self.history.clearance, self.is_untrusted = clearance, False
         self.is_misdirected = fault is not None and fault.kind in (OTHER_SERVER, OTHER_DATABASE)
+        self.is_relayed = fault is not None
+        if fault and fault.kind == OTHER_SERVER:
+            self._has_moved = True
+
         left, refusal = clearance.quarantine(), ""
         if not fault:
             self._handle_recovery()
@@ -169,27 +242,47 @@ class Server:
     def handle_unwatched(self, sighting: str, cause: str) -> Verdict:
         """The script notices when the ACL allows more, unless asking would cause an error."""
         self.is_untrusted = self.is_misdirected = False
-        message = "a restart of %s would go unnoticed, without a quarantine: %s"
-        self._report(Fault("unwatched", cause), message)
+        self._report(Fault("unwatched", cause), _UNNOTICED)
         return _unwatched(_script.ANY if sighting.startswith(_script.HIDDEN) else sighting)
 
-    def never_trusted(self, fault: Fault) -> bool:
+    def handle_proxy(self) -> Verdict:
+        self.is_untrusted = self.is_misdirected = False
+        self._discard_observer()
+        self.warn_once(_UNNOTICED, "it is a proxy whose INFO does not describe a key's server")
+        return _unwatched(_script.ANY)
+
+    def never_trusted(self, failure: str) -> bool:
         """A later failure, as while certificates rotate, must not end the quarantines."""
-        return fault.kind == "Untrusted" and not self._was_observed
+        return not self._was_connected and bool(_TLS_REFUSAL.search(failure))
 
     def handle_untrusted(self) -> Verdict:
         self.is_untrusted = True
         self._faults.add("Untrusted")
-        self.discard_clients()
-        _mirror.warn_of_fallback("a certificate that only redis-py accepts")
+        # Their own retries would fill the server's log.
+        self._discard_observer()
+        self._discard_workers()
+        _mirror.warn_of_fallback("a certificate or cipher that only redis-py accepts")
         return _unwatched(_script.ANY)
+
+    def handle_error(self, error: Error | None) -> None:
+        """Examines a failure outside a judgement. Without restart protection there is no other."""
+        if error is None:
+            return
+        # The whole message may contain the lock's name.
+        details = [master.detail or "" for master in error.masters] or [str(error)]
+        if any(map(self.never_trusted, details)):
+            self.verdict = self.handle_untrusted()
 
     def _report(self, fault: Fault, message: str) -> None:
         self._faults.add(fault.kind)
         self.warn_once(message, fault.text, key=fault.kind)
 
     def _handle_recovery(self) -> None:
-        ended, self._faults, self._was_observed = self._faults, set(), True
+        if self._has_moved:  # Only now is it known that a new connection finds the right server.
+            self._has_moved = False
+            self._discard_workers()
+
+        ended, self._faults = self._faults, set()
         if ended:
             self.history.warnings -= ended
             self.history.policy_due_at = 0
