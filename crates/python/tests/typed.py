@@ -15,6 +15,8 @@ async def types(redlock: quorumlock.Redlock, options: quorumlock.LockOptions, fl
     assert_type(redlock.lock("k").acquire().fence, int | None)
     assert_type(redlock.lock("k", fenced=flag).acquire().fence, int | None)
     assert_type(redlock.lock("k", **options).acquire().fence, int | None)
+    with redlock.lock("k", fenced=True, reentrant=True) as nested:
+        assert_type(nested.fence, int)
     any_held: quorumlock.Held = fenced
     any_lock: quorumlock.Lock = redlock.lock("k", fenced=True)
     assert_type((any_held.fence, any_lock.acquire().fence), tuple[int | None, int | None])

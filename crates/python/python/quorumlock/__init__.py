@@ -4,7 +4,9 @@
     with redlock.lock("payment:4821", ttl=30, wait=5, fenced=True) as held:
         charge(fence=held.fence)
 
-A native thread extends the lock, so it stays held while the GIL or the event loop is blocked.
+A native thread extends the lock, so it stays held while the GIL or the event loop is blocked. A
+paused process can still lose it, so let the database check the fencing token where that matters.
+
 See also the modules `barriers` (PostgreSQL), `compat` (redis-py's interface) and `testing`.
 """
 

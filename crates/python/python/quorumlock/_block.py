@@ -6,12 +6,13 @@
 import asyncio
 import contextlib
 import os
+import weakref
 from collections.abc import Coroutine
 from typing import Any
 
 from ._errors import Error, LockLost, from_native
 from ._exits import is_own_success
-from ._held import Held
+from ._held import Cancellation, Held
 from ._monitor import log
 from ._native import Operation
 from ._wait import loop_dispatcher, wait, wait_async
@@ -32,6 +33,11 @@ class Block:
         """Returns whether the task was cancelled by the loss and by nothing else."""
         return self._interrupt is not None and self._interrupt.stop()
 
+    def abandon(self) -> None:
+        """Undoes an entry that was interrupted."""
+        self.held._abandon()
+        self.stop_cancelling()  # A lock that is lost already must not cancel the task later.
+
     def leave(self, raised: BaseException | None) -> None:
         release, raised = self._start_release(raised)
         try:
@@ -50,7 +56,7 @@ class Block:
     async def _confirm(self, release: Operation[str | None], raised: BaseException | None) -> None:
         try:
             if isinstance(raised, GeneratorExit):  # A coroutine that is closed must not suspend.
-                if loss := self.held._guard.loss():
+                if loss := self.held._loss():
                     raise from_native(loss)
             else:
                 _log_unrecorded(await wait_async(release))
@@ -69,7 +75,7 @@ class Block:
                 raised = None
             return self.held._start_release(finished=raised is None), raised
         except BaseException:
-            self.held._guard.abandon()
+            self.held._abandon()
             raise
 
     def _report(self, error: Error, raised: BaseException | None) -> None:
@@ -101,7 +107,8 @@ class _Interrupt:
         self._ended = held._guard.ended()
         self._dispatcher = loop_dispatcher()
         self._earlier_cancellations = task.cancelling()
-        self._fired = False
+        self._held = weakref.ref(held)
+        self._cancellation = held._cancellation or Cancellation()
         # Poll from the loop, not from the task. A task that is cancelled while suspended gets the
         # exception before it can call `stop`.
         self._first_poll = task.get_loop().call_soon(self._poll)
@@ -111,7 +118,10 @@ class _Interrupt:
             return
         self._dispatcher.close(self._ended)
         if (failure := ready[1]) and isinstance(loss := from_native(failure), LockLost):
-            self._fired = self._task.cancel(str(loss))
+            held, cancellation = self._held(), self._cancellation
+            if held and held._is_inside() and not cancellation.was_requested:
+                cancellation.was_requested = True
+                cancellation.is_pending = self._task.cancel(str(loss))
             # Report it now. If the block is in a suspended generator, the cancellation hits the
             # generator's consumer, where no `__aexit__` turns it into `LockLost`.
             self._watch.report(loss)
@@ -120,4 +130,5 @@ class _Interrupt:
         """Stops watching, and returns whether the loss was the task's only new cancellation."""
         self._first_poll.cancel()
         self._dispatcher.close(self._ended)
-        return self._fired and self._task.uncancel() <= self._earlier_cancellations
+        was_pending, self._cancellation.is_pending = self._cancellation.is_pending, False
+        return was_pending and self._task.uncancel() <= self._earlier_cancellations

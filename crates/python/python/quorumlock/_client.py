@@ -121,15 +121,18 @@ class Redlock:
             shared: Requests a read lock, which conflicts only with exclusive locks.
             permits: Requests one of this many permits of a semaphore; see `Held.slot`.
             label: Publishes this text with the host and pid; see `holder`.
-            once_per: Raises `AlreadyDone` if a block has succeeded in this period: "day",
+            once_per: Raises `AlreadyDone` if a success is recorded for this period: "day",
                 "week" (from Monday), "month", or "hour" or a duration, which are counted in UTC.
                 "daily" and the like are synonyms.
             offset: Shifts the start of each period; wall-clock time in a calendar period.
                 A duration, a `datetime.time`, or text such as "03:00".
             time_zone: The calendar's zone, such as "Europe/Berlin"; UTC by default.
             at_most_once: Records the period before the work, so that a failed job is not repeated.
+            reentrant: Lets a block or decorated call nest in another with this option, if both run
+                in the same task, or outside a task in the same greenlet or thread.
         """
-        return Lock(self._connection, Request(resource, cast(LockOptions, options)))
+        request = Request(resource, cast(LockOptions, options), offers_reentrancy=True)
+        return Lock(self._connection, request)
 
     def locked(
         self, resource: str | Callable[..., Resources], **options: Unpack[LockOptions]
@@ -139,6 +142,9 @@ class Redlock:
         `resource` is a template such as `"payment:{payment_id}"`, or a function of the same
         arguments. The options are those of `lock`. The decorated function gets its lock from
         `quorumlock.current()`.
+
+        This does not tell whether a resource is locked, and its result is always true. For that,
+        use `status`.
         """
         if not isinstance(resource, str) and not callable(resource):
             raise wrong_type("the resource", "a template or a function", resource)

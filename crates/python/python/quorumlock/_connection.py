@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import TypeVar
 
 from . import _clock, _monitor, _native
-from ._errors import Closed
+from ._errors import Closed, Unavailable
 from ._request import Request
 from ._settings import Settings
 from ._wait import wait, wait_async
@@ -41,6 +41,10 @@ class Connection:
         return self.replacements[-1].health if self.replacements else self._health
 
     @property
+    def active_settings(self) -> Settings:
+        return self.replacements[-1].active_settings if self.replacements else self.settings
+
+    @property
     def client(self) -> _native.Client:
         if self.replacements:
             return self.replacements[-1].client
@@ -63,6 +67,9 @@ class Connection:
         try:
             monitor.begin_wait(acquisition, request, self.health)
             return self.wait(acquisition.operation)
+        except Unavailable as refusal:
+            request.with_hint(refusal)
+            raise
         finally:
             monitor.waits.pop(acquisition, None)
 
@@ -71,6 +78,9 @@ class Connection:
         try:
             monitor.begin_wait(acquisition, request, self.health)
             return await wait_async(acquisition.operation)
+        except Unavailable as refusal:
+            request.with_hint(refusal)
+            raise
         finally:
             monitor.waits.pop(acquisition, None)
 

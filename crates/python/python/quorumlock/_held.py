@@ -1,9 +1,10 @@
 """A lock that has been acquired."""
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Generic, cast
 
 from ._arguments import Duration, Name, duration
-from ._errors import LockLost, from_native
+from ._errors import Failure, LockLost, from_native
 from ._monitor import Watch
 from ._native import Operation
 from ._wait import wait, wait_async
@@ -18,11 +19,23 @@ else:
     Fence = TypeVar("Fence", covariant=True)
 
 
+@dataclass(slots=True)
+class Cancellation:
+    """The one cancellation that a loss causes, however many blocks the task is in."""
+
+    was_requested: bool = False
+    # Whether a block has yet to take it back.
+    is_pending: bool = False
+
+
 class Held(Generic[Fence]):
     """An acquired lock. Any thread or task may use it; in a forked child it counts as lost.
 
     `Held[int]` is a fenced one.
     """
+
+    # Set if several blocks share the lock.
+    _cancellation: Cancellation | None = None
 
     def __init__(self, watch: Watch, *, in_block: bool) -> None:
         self._guard, self._watch = watch.guard, watch
@@ -72,9 +85,13 @@ class Held(Generic[Fence]):
         return self._guard.is_held()
 
     def check(self) -> None:
-        """Raises `LockLost` unless the lock is still valid. This does no I/O."""
-        if not self._guard.is_held():
-            if loss := self._guard.loss():
+        """Raises `LockLost` unless the lock is still valid.
+
+        This does no I/O, so it sees a deleted key only after the next extension. Nor can it stop a
+        process that is paused afterwards. Only a fencing token covers those cases.
+        """
+        if not self.is_held:
+            if loss := self._loss():
                 raise from_native(loss)
             raise LockLost(f"the lock on {self.resources[0]!r} was already released")
 
@@ -83,14 +100,16 @@ class Held(Generic[Fence]):
 
         Raises `LockLost`, or `NoQuorum` if the validity is unchanged and the call can be retried.
         """
-        return wait(self._guard.extend(duration("span", span)))
+        return wait(self._start_extension(span))
 
     async def extend_async(self, span: Duration) -> float:
         """As `extend`."""
-        return await wait_async(self._guard.extend(duration("span", span)))
+        return await wait_async(self._start_extension(span))
 
     def release(self) -> None:
         """Releases the lock. Repeating the call is harmless.
+
+        A reentrant lock stays held for as long as another block is inside it.
 
         Raises `LockLost` if it was not held until now, or `NoQuorum` if too few masters have
         confirmed the release, which then continues in the background.
@@ -108,6 +127,23 @@ class Held(Generic[Fence]):
         except LockLost as loss:
             self._watch.report(loss)
             raise
+
+    def _loss(self) -> Failure | None:
+        return self._guard.loss()
+
+    def _is_inside(self) -> bool:
+        """Whether a loss concerns this block. A reentrant lock can outlast it."""
+        return True
+
+    def _take_tether(self) -> object:
+        """Returns what a `with` statement must keep for as long as it runs."""
+        return self._guard.tether()
+
+    def _abandon(self) -> None:
+        self._guard.abandon()
+
+    def _start_extension(self, span: Duration) -> Operation[float]:
+        return self._guard.extend(duration("span", span))
 
     def _start_release(self, *, finished: bool = False) -> Operation[str | None]:
         # Stopping first spares the monitor's thread a wake-up.

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
-from . import _statement
+from . import _nesting, _statement
 from ._block import Block
 from ._connection import Connection
 from ._decorator import call_under, decorate
@@ -15,6 +15,7 @@ from ._errors import InvalidArgument
 from ._held import Fence, Held
 from ._monitor import Watch, log
 from ._native import Guard
+from ._nesting import Nest, NestedHeld
 from ._request import Request
 from ._thread_pool import warn_if_in_dependency
 
@@ -25,10 +26,11 @@ T = TypeVar("T")
 class Lock(Generic[Fence]):
     """A request from `Redlock.lock`: a context manager, sync or async, and a decorator.
 
-    Threads and tasks can share one, and each use is an acquisition of its own. It is not reentrant.
+    Threads and tasks can share one, and each use is an acquisition of its own. So a holder that
+    asks again waits for itself, unless both requests have `reentrant=True`.
 
-    If the lock is lost, an `async with` body is cancelled, and leaving either kind of block raises
-    `LockLost`. An exception from the body takes precedence and gets the loss as a note.
+    Once a loss is noticed, an `async with` body is cancelled, and leaving either kind of block
+    raises `LockLost`. An exception from the body takes precedence and gets the loss as a note.
     """
 
     def __init__(self, connection: Connection, request: Request) -> None:
@@ -45,11 +47,13 @@ class Lock(Generic[Fence]):
         return Lock, (self._connection, self._request)
 
     def acquire(self) -> Held[Fence]:
-        """Waits for the lock, which stays held until `Held.release` or the end of the process.
+        """Waits for the lock, which is extended until `Held.release` or the end of the process.
+
+        A loss interrupts nothing, so call `Held.check` before each step.
 
         Raises `Unavailable` when the wait ends without it.
         """
-        self._refuse_periodic()
+        self._require_no_block()
         warn_if_in_dependency(self._request)
         acquisition = self._connection.client.acquire(self._request)
         try:
@@ -60,7 +64,7 @@ class Lock(Generic[Fence]):
 
     async def acquire_async(self) -> Held[Fence]:
         """As `acquire`. Cancellation rolls the attempt back."""
-        self._refuse_periodic()
+        self._require_no_block()
         acquisition = self._connection.client.acquire(self._request)
         try:
             guard = await self._connection.finish_async(acquisition, self._request)
@@ -77,19 +81,24 @@ class Lock(Generic[Fence]):
         That thread releases the lock, so a cancellation ends only the wait for its result. The
         function gets its lock from `quorumlock.current()`. Nothing limits the number of threads.
 
+        It never nests in its caller's lock. With `reentrant=True`, the function's blocks can nest.
+
         Do not use it with Django's ORM, where each new thread would leak a database connection.
-        There, write `await sync_to_async(redlock.lock(name)(function))()`.
+        The manual has recipes for that.
         """
-        acquisition = self._connection.client.acquire(self._request)
+        client = self._connection.client
+        acquisition = client.acquire(self._request)
         try:
             guard = await self._connection.finish_async(acquisition, self._request)
-            block = Block(self._held(guard, in_block=True))
+            block = self._block(guard)
         except BaseException:
             acquisition.abandon()
             raise
 
         def run() -> T:
             try:
+                if isinstance(block.held, NestedHeld):  # This thread is the owner.
+                    block.held._offer(_nesting.scope_of(client))
                 block.held.check()
                 result = call_under(self, block.held, function, args, kwargs)
             except BaseException as error:
@@ -115,14 +124,20 @@ class Lock(Generic[Fence]):
         return decorate(function, lambda *args, **kwargs: self)
 
     def __enter__(self) -> Held[Fence]:
-        statement = self._begin()
+        statement, scope = self._begin(), self._scope()
+        if scope and (nested := self._nest(scope, statement, task=None)):
+            return nested
+
         warn_if_in_dependency(self._request)
         acquisition = self._connection.client.acquire(self._request)
+        block = None
         try:
-            guard = self._connection.finish(acquisition, self._request)
-            return self._enter(Block(self._held(guard, in_block=True)), statement)
+            block = self._block(self._connection.finish(acquisition, self._request))
+            return self._enter(block, statement, scope)
         except BaseException:
             acquisition.abandon()
+            if block:
+                block.abandon()
             raise
 
     @_statement.exit_method
@@ -140,17 +155,21 @@ class Lock(Generic[Fence]):
         statement, task = self._begin(), asyncio.current_task()
         if task is None:
             raise RuntimeError("`async with` on a lock needs an asyncio task")
+        scope = self._scope()
+        if scope and (nested := self._nest(scope, statement, task)):
+            return nested
+
         acquisition = self._connection.client.acquire(self._request)
         block = None
         try:
             guard = await self._connection.finish_async(acquisition, self._request)
-            block = Block(self._held(guard, in_block=True))
+            block = self._block(guard)
             block.cancel_on_loss(task)
-            return self._enter(block, statement)
+            return self._enter(block, statement, scope)
         except BaseException:
             acquisition.abandon()
-            if block:  # A lock that is lost already must not cancel the task later.
-                block.stop_cancelling()
+            if block:
+                block.abandon()
             raise
 
     @_statement.exit_method
@@ -164,14 +183,55 @@ class Lock(Generic[Fence]):
     ) -> Coroutine[Any, Any, None]:
         return (block or self._leave()).leave_async(raised)
 
+    def _scope(self) -> object:
+        """Identifies the locks in which this request can nest, if it is reentrant."""
+        return self._request.reentrant and _nesting.scope_of(self._connection.client)
+
+    def _nest(
+        self,
+        scope: object,
+        statement: _statement.Statement | None,
+        task: asyncio.Task[object] | None,
+    ) -> Held[Fence] | None:
+        """Enters a lock that the caller holds already, if any. Its loss cancels `task`."""
+        if not (nest := _nesting.find(scope, self._request)):
+            return None
+
+        held: NestedHeld[Fence] = NestedHeld(nest, self._request)
+        block = Block(held)
+        try:
+            if not held._join():
+                return None
+            if task:
+                block.cancel_on_loss(task)
+            return self._enter(block, statement, scope=None)
+        except BaseException:
+            block.abandon()
+            raise
+
+    def _block(self, guard: Guard) -> Block:
+        """Returns the first block of a new lock."""
+        if not self._request.reentrant:
+            return Block(self._held(guard, in_block=True))
+
+        nest = Nest(self._watch(guard), self._connection.active_settings)
+        held: NestedHeld[Fence] = NestedHeld(nest, self._request)
+        held._join(guard.tether())
+        return Block(held)
+
     def _held(self, guard: Guard, *, in_block: bool) -> Held[Fence]:
+        return Held(self._watch(guard), in_block=in_block)
+
+    def _watch(self, guard: Guard) -> Watch:
         for notice in guard.take_notices():
             log.warning("%s", notice)
         if guard.job_may_repeat():
             log.warning("%r may have run in this period: masters are down or restarted", self)
-        return Held(Watch(guard, self._request, self._connection.health), in_block=in_block)
+        return Watch(guard, self._request, self._connection.health)
 
-    def _refuse_periodic(self) -> None:
+    def _require_no_block(self) -> None:
+        if self._request.reentrant:
+            raise InvalidArgument("only blocks and decorators can be reentrant; use `with`")
         if self._request.is_periodic:
             raise InvalidArgument("once_per must see whether the work succeeds; use `with`")
 
@@ -186,13 +246,17 @@ class Lock(Generic[Fence]):
                 raise RuntimeError("this thread or task is inside the lock; call lock() per block")
         return statement
 
-    def _enter(self, block: Block, statement: _statement.Statement | None) -> Held[Fence]:
+    def _enter(
+        self, block: Block, statement: _statement.Statement | None, scope: object
+    ) -> Held[Fence]:
+        if scope and isinstance(block.held, NestedHeld):
+            block.held._offer(scope)
         if self._request.is_periodic:
             block.held.check()  # After a pause, another host may have run the job.
         if statement is None:
             self._blocks.append((_owner(), block))
         else:
-            _statement.attach(statement, block, block.held._guard.tether())
+            _statement.attach(statement, block, block.held._take_tether())
         return block.held
 
     def _leave(self) -> Block:

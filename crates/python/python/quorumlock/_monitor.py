@@ -93,6 +93,8 @@ class Watch:
 
     def __init__(self, guard: Guard, request: Request, health: Health) -> None:
         self.guard, self.request, self.health = guard, request, health
+        # One entry for each block that is inside the lock.
+        self.on_loss = [request.on_loss]
         self._monitor = monitor()
         self._unreported = [True]  # A flag that only one thread can pop.
         self._ended = guard.ended()
@@ -121,8 +123,10 @@ class Watch:
             self._unreported.pop()
         except IndexError:
             return
-        if self.request.on_loss:
-            self._monitor.call(functools.partial(self.request.on_loss, loss))
+        callbacks = self.on_loss.copy()
+        for index, callback in enumerate(callbacks):
+            if callback and callback not in callbacks[:index]:
+                self._monitor.call(functools.partial(callback, loss))
         log.warning("%s", loss)
 
     def _handle_end(self, _: object, error: Error | None) -> None:
@@ -249,7 +253,7 @@ def _log_long_wait(queue: list[Wait], now: float) -> None:
         queue[0].request,
         waited,
         f" ({len(queue)} waiters in this process)" if len(queue) > 1 else "",
-        f": {refusal}" if refusal else "",
+        f": {queue[0].request.with_hint(refusal)}" if refusal else "",
     )
 
 

@@ -8,10 +8,12 @@ from typing import Literal, TypedDict, get_args
 from zoneinfo import ZoneInfo
 
 from ._arguments import Duration, Name, flag, integer, name, optional_duration, wrong_type
-from ._errors import InvalidArgument, LockLost
+from ._errors import Error, InvalidArgument, LockLost
 
 Resources = Name | Iterable[Name]
 Calendar = Literal["minute", "hour", "hourly", "day", "daily", "week", "weekly", "month", "monthly"]
+
+_NESTING_HINT = "if this same thread or task holds it, use two blocks that both have reentrant=True"
 
 
 class OtherOptions(TypedDict, total=False):
@@ -30,6 +32,7 @@ class OtherOptions(TypedDict, total=False):
     offset: Duration | time | str | None
     time_zone: str | ZoneInfo | None
     at_most_once: bool
+    reentrant: bool
 
 
 class LockOptions(OtherOptions, total=False):
@@ -41,8 +44,17 @@ class LockOptions(OtherOptions, total=False):
 class Request:
     """Checked options, whose attributes the native module reads."""
 
+    # Pickles from earlier releases lack these.
+    reentrant = False
+    could_nest = False
+
     def __init__(
-        self, resources: Resources, options: LockOptions, *, campaign: bool = False
+        self,
+        resources: Resources,
+        options: LockOptions,
+        *,
+        campaign: bool = False,
+        offers_reentrancy: bool = False,
     ) -> None:
         for option in options:
             if option not in LockOptions.__optional_keys__:
@@ -93,6 +105,17 @@ class Request:
                 raise InvalidArgument("offset, time_zone and at_most_once need once_per")
         elif self.shared or self.permits or len(self.names) > 1:
             raise InvalidArgument("once_per needs an exclusive lock on one resource")
+
+        self.reentrant = flag("reentrant", options.get("reentrant", False))
+        self.could_nest = offers_reentrancy and not self.is_periodic and self.permits is None
+        if self.reentrant and (self.is_periodic or self.permits):
+            raise InvalidArgument("reentrant cannot be combined with once_per or permits")
+
+    def with_hint(self, refusal: Error) -> Error:
+        """Adds the remedy to the error of a caller that may be waiting for itself."""
+        if self.could_nest and "held by this handle" in str(refusal):
+            refusal.args = (f"{refusal}\n  hint: {_NESTING_HINT}",)
+        return refusal
 
     def __str__(self) -> str:
         more = len(self.names) - 1

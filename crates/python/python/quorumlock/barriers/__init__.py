@@ -94,7 +94,7 @@ async def install_async(db: object) -> None:
 
 
 def fence(db: object, held: Held, *, namespace: str = "") -> None:
-    """Raises `StaleFence` for a stale holder, and blocks others until the transaction ends.
+    """Raises `StaleFence` if a later holder has passed. Blocks others until the transaction ends.
 
     Call it first: anything read earlier may be out of date.
 
