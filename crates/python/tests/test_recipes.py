@@ -1,6 +1,7 @@
 """In the manual's recipes, the lock must outlast both the work and its commit."""
 
 import asyncio
+import contextlib
 import re
 import signal
 import socket
@@ -8,10 +9,12 @@ import threading
 import time
 from pathlib import Path
 from typing import Annotated
+from unittest import mock
 
 import psycopg
 import pytest
 import sqlalchemy
+from asgiref.sync import sync_to_async
 from fastapi import Depends, FastAPI
 
 import quorumlock
@@ -74,14 +77,19 @@ def test_recipe_serves_more_requests_than_there_are_threads(redlock):
     assert redlock.stats().acquired == REQUESTS
 
 
+@contextlib.contextmanager
+def bounded(redlock, charge):
+    names = dict(app=FastAPI(), quorumlock=quorumlock, redlock=redlock, charge=charge)
+    exec(snippet("ThreadPoolExecutor"), names)
+    with names["pool"]:
+        yield names["app"]
+
+
 def test_bounded_recipe_limits_its_threads(memory):
     inside, may_end = [], threading.Event()
-    names = dict(asyncio=asyncio, app=FastAPI(), redlock=memory)
-    names["charge"] = lambda account: inside.append(account) or may_end.wait()
-    exec(snippet("asyncio.Semaphore"), names)
 
-    async def main():
-        requests = asyncio.gather(*(post(names["app"], f"/accounts/{n}") for n in range(600)))
+    async def main(app):
+        requests = asyncio.gather(*(post(app, f"/accounts/{n}") for n in range(600)))
         try:
             await asyncio.to_thread(servers.wait_until, lambda: len(inside) >= 40)
             await memory.lock("behind all of them").run_in_thread(int)
@@ -90,7 +98,52 @@ def test_bounded_recipe_limits_its_threads(memory):
             may_end.set()
         return await requests
 
-    assert asyncio.run(main()) == [200] * 600
+    with bounded(memory, lambda held, account: inside.append(account) or may_end.wait()) as app:
+        assert asyncio.run(main(app)) == [200] * 600
+
+
+def test_bounded_recipe_serves_other_accounts_beside_many_waiters(memory):
+    async def main(app):
+        async with memory.lock("account:7"):
+            waiters = [asyncio.create_task(post(app, "/accounts/7")) for _ in range(REQUESTS)]
+            assert await asyncio.create_task(post(app, "/accounts/8")) == 200
+            assert not any(waiter.done() for waiter in waiters)
+        return await asyncio.gather(*waiters)
+
+    with bounded(memory, lambda *arguments: None) as app:
+        assert asyncio.run(main(app)) == [200] * REQUESTS
+
+
+def test_bounded_recipe_holds_through_a_cancellation_and_skips_a_lost_lock(memory):
+    charged, may_end = [], threading.Event()
+
+    async def main(app):
+        requests = []
+        for account in range(REQUESTS):  # One by one, so that the last five are the queued ones.
+            requests.append(asyncio.create_task(post(app, f"/accounts/{account}")))
+            while memory.stats().acquired <= account:
+                await asyncio.sleep(0)
+            await memory.status_async("a turn of the loop")
+        for request in requests[:-1]:
+            request.cancel()
+        await asyncio.wait(requests[:-1])
+
+        try:
+            assert {memory.status(f"account:{n}").state for n in range(REQUESTS)} == {"held"}
+            memory.steal(f"account:{REQUESTS - 1}")
+        finally:
+            may_end.set()
+        assert await requests[-1] == 500
+
+    with bounded(memory, lambda held, account: may_end.wait() and charged.append(account)) as app:
+        asyncio.run(main(app))
+    assert sorted(charged) == list(range(REQUESTS - 1))
+    assert {memory.status(f"account:{n}").state for n in charged} == {"free"}
+
+
+def test_locked_is_no_query(memory):
+    assert "`if redlock.locked(name):` is always true" in PAGE
+    assert memory.locked("k") and memory.status("k").state == "free"
 
 
 def test_recipe_reports_a_loss_and_an_outage_in_the_response(memory):
@@ -204,7 +257,7 @@ def test_django_commits_under_the_lock_or_refuses(program, database, charges):
             connection.cursor().execute({CHARGE_ONCE!r}.format(payment))
 
         def view(payment):
-            exec({snippet("transaction.atomic")!r})
+            exec({snippet("commits, then releases")!r})
 
         list(concurrent.futures.ThreadPoolExecutor(4).map(view, [key] * 4))
         with pytest.raises(RuntimeError, match="durable"):
@@ -226,18 +279,17 @@ def test_async_django_view_returns_its_pooled_connection(program, database, char
         app = django.core.asgi.get_asgi_application()
         began, may_end, views = threading.Event(), threading.Event(), []
 
-        @transaction.atomic(durable=True)
-        def charge(payment):
+        def charge_unless_charged(payment):
+            assert connection.in_atomic_block
             connection.cursor().execute({CHARGE_ONCE!r}.format(payment))
             began.set()
             may_end.wait()
 
-        exec("async def recipe(payment): " + {snippet("sync_to_async")!r})
+        exec({snippet("sync_to_async")!r})
 
         async def view(request, payment):
             views.append(asyncio.current_task())
-            await recipe(payment)
-            return HttpResponse()
+            return await pay(request, payment)
 
         urlpatterns = [django.urls.path("<payment>", view)]
 
@@ -266,6 +318,50 @@ def test_async_django_view_returns_its_pooled_connection(program, database, char
             assert set(statuses) == {{200}}, statuses
             for number in range(8, 13):
                 await disconnect_and_retry(key + str(number))
+
+        asyncio.run(main())
+        assert connection.pool.get_stats()["pool_available"] == 4
+        connection.close_pool()
+    """).finish()
+    assert charges() == 13
+
+
+def test_async_django_view_gives_up_behind_a_holder(memory):
+    def lock(name, wait=None):
+        assert wait
+        return memory.lock(name, wait=wait / 100)
+
+    names = dict(transaction=mock.Mock(), sync_to_async=sync_to_async, redlock=mock.Mock(lock=lock))
+    exec(snippet("sync_to_async"), names)
+    with memory.lock("payment"), pytest.raises(quorumlock.LockHeld):
+        asyncio.run(names["pay"](None, "payment"))
+
+
+def test_django_consumer_blocks_no_other_and_returns_its_connection(program, database, charges):
+    program(f"""
+        import django.conf, fastapi, psycopg
+        from asgiref.sync import sync_to_async
+        from django.db import close_old_connections, connection, transaction
+        options = psycopg.conninfo.conninfo_to_dict({database!r})
+        options["pool"] = dict(min_size=4, max_size=4, timeout=20)
+        default = dict(ENGINE="django.db.backends.postgresql", NAME="postgres", OPTIONS=options)
+        django.conf.settings.configure(DATABASES=dict(default=default))
+        django.setup()
+
+        def charge_unless_charged(payment):
+            connection.cursor().execute({CHARGE_ONCE!r}.format(payment))
+
+        app = fastapi.FastAPI()
+        exec({snippet("ThreadPoolExecutor")!r})
+        exec({snippet("close_old_connections")!r})
+
+        async def main():
+            async with redlock.lock(key + "0"):
+                waiters = [asyncio.create_task(receive(key + "0")) for _ in range(3)]
+                await asyncio.gather(*(receive(key + str(1 + n % 12)) for n in range(36)))
+                await sync_to_async(int)()  # The shared thread is free.
+                assert not any(waiter.done() for waiter in waiters)
+            await asyncio.gather(*waiters)
 
         asyncio.run(main())
         assert connection.pool.get_stats()["pool_available"] == 4
