@@ -50,48 +50,73 @@ impl<'a> RelayedReading<'a> {
     }
 
     /// Returns the clearance, and the records on which it depends.
+    ///
+    /// `waives` is set in the default mode, where a flush or an eviction starts no quarantine.
+    /// `may_write` is unset once the server has refused the records of an earlier call.
     pub(crate) fn judge(
         &self,
         editor: MarkerEditor,
         waives: bool,
         may_write: bool,
-        given: Option<&Clearance>,
+        previous: Option<&Clearance>,
     ) -> (Clearance, Vec<Record>) {
-        let (old, config, now) = (&self.snapshot, editor.config(), clock::now());
-        let (process, marker) = (old.process(), old.observation().marker);
+        let stored = &self.snapshot;
+        let process = stored.process();
+        let marker = stored.observation().marker;
+        let config = editor.config();
+        let now = clock::now();
+
         let sighting = Sighting {
             process: Some(process),
             marker,
         };
-        let mut clearance = Clearance::new(sighting, given, self.began);
+        let mut clearance = Clearance::new(sighting, previous, self.began);
         let earlier = clearance.judgement;
-        let same = earlier.filter(|it| process.continues(&it.process));
+        let of_same_process = earlier.filter(|judged| process.continues(&judged.process));
+
+        // Strict mode waits one quarantine for each process that no handle has judged. Later
+        // readings of that process continue the wait instead of starting it again.
         if config.policy == RestartPolicy::Strict {
-            let running = same.and(given).map(|it| it.not_before);
+            let running = of_same_process.and(previous).map(|known| known.not_before);
             clearance.not_before = running.unwrap_or(now.plus(config.quarantine()));
         }
-        let was_cleared = same.is_some_and(|it| it.marker.is_some() && it.from <= now);
-        if waives && was_cleared && disregards_erasures(old) && !old.is_invalid() {
+
+        // A process that was already allowed to grant has not restarted, so a missing marker means
+        // a flush or an eviction. A new marker would only quarantine it for other clients.
+        let was_cleared =
+            of_same_process.is_some_and(|judged| judged.marker.is_some() && judged.from <= now);
+        if waives && was_cleared && disregards_erasures(stored) && !stored.is_invalid() {
             clearance.is_waived = marker.is_none();
             return (clearance, Vec::new());
         }
-        // The uptime shows every client that such a quarantine is over, so it needs no record.
-        let is_inherited = marker.is_some_and(|it| it.run_id != old.report.facts.run_id);
-        let holds = |(new, judgement): &(Snapshot, Judgement)| {
-            may_write || new.stored == old.stored || is_inherited && judgement.from <= now
+
+        // An admission counts only if other clients will reach the same result, which usually takes
+        // its records. After a restart, the uptime alone shows them that the quarantine is over.
+        let is_inherited = marker.is_some_and(|found| found.run_id != stored.report.facts.run_id);
+        let counts = |(admitted, judgement): &(Snapshot, Judgement)| {
+            may_write || admitted.stored == stored.stored || is_inherited && judgement.from <= now
         };
-        let Some((new, mut judgement)) = self.admit(editor, earlier, now).filter(holds) else {
-            clearance.handle_fault(Fault::new(FaultKind::NotAdmitted), given, &config, waives);
+        let Some((admitted, mut judgement)) = self.admit(editor, earlier, now).filter(counts)
+        else {
+            let fault = Fault::new(FaultKind::NotAdmitted);
+            clearance.handle_fault(fault, previous, &config, waives);
             return (clearance, Vec::new());
         };
-        let mut records = self.changes(&new, judgement.from > now);
-        judgement.erasures = old.erasures();
+        let mut records = self.changes(&admitted, judgement.from > now);
+        judgement.erasures = stored.erasures();
+
+        // The marker's quarantine stands for the library's own locks. The flush record tells other
+        // callers how much of it applies to theirs.
         if waives && judgement.from > now {
-            let (span, recorded) = (config.quarantine(), self.flush_record);
-            let (waived, record) = waive(judgement, earlier, &new, recorded, span, self.began);
-            records.extend(record.map(|it| [FLUSH_KEY.into(), it, span.as_millis().to_string()]));
-            (judgement, clearance.is_waived) = (waived, !waived.is_restart);
+            let span = config.quarantine();
+            let recorded = self.flush_record;
+            let (waived, record) = waive(judgement, earlier, &admitted, recorded, span, self.began);
+            let ttl = span.as_millis().to_string();
+            records.extend(record.map(|value| [FLUSH_KEY.into(), value, ttl]));
+            clearance.is_waived = !waived.is_restart;
+            judgement = waived;
         }
+
         clearance.judgement = Some(judgement.following(earlier));
         (clearance, records)
     }
@@ -103,15 +128,21 @@ impl<'a> RelayedReading<'a> {
         earlier: Option<Judgement>,
         now: Moment,
     ) -> Option<(Snapshot, Judgement)> {
-        let (mut state, mut old) = (State::new(editor), self.snapshot.clone());
-        let (process, marker) = (old.process(), old.observation().marker);
-        old.cause = marker.and_then(|it| QuarantineCause::from_record(self.cause_record, it));
+        let mut state = State::new(editor);
+        let mut old = self.snapshot.clone();
+        let process = old.process();
+        let marker = old.observation().marker;
+        old.cause = marker.and_then(|found| QuarantineCause::from_record(self.cause_record, found));
+
+        // Give the machine what a connected handle would remember.
         if let Some(earlier) = earlier {
             let remembered = earlier.marker_to_remember(&process, now).or(earlier.marker);
-            state.remembered[MASTER] = remembered.filter(|it| it.state == MarkerState::Member);
+            state.remembered[MASTER] = remembered.filter(|kept| kept.state == MarkerState::Member);
             // This shows a promotion even if the ACL forbids the record of the lineage.
             old.may_be_replaced = earlier.marker == marker && !process.continues(&earlier.process);
         }
+
+        // The first order is a reading. Each later one edits the copy, as if the write had succeeded.
         state.restart(MASTER);
         let look = state.machine.poll(MASTER, now)?;
         let first = state.edit(MASTER, look, &old).unwrap_or(old);
@@ -120,6 +151,7 @@ impl<'a> RelayedReading<'a> {
             let new = state.edit(MASTER, order, state.snapshot(MASTER)?)?;
             state.handle_result(MASTER, Ok(new), now);
         }
+
         state.judgement()
     }
 
