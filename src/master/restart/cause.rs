@@ -43,7 +43,8 @@ pub enum QuarantineCause {
     FlushOrEviction,
     /// It has no restart marker, and nothing shows why. It may never have had one.
     MissingMarker,
-    /// A group lacks the records that would rule out a failover, or its statistics were reset.
+    /// A group lacks the records that would rule out a failover, or its statistics were reset. Its
+    /// marker recorded no earlier loss.
     UnrecordedReplication,
     /// The client that began the quarantine has recorded no cause.
     Unknown,
@@ -98,15 +99,8 @@ impl QuarantineCause {
         if members.any(|marker| marker.run_id != report.facts.run_id) {
             return Self::of_another_process(old);
         }
-        if stored.is_some() && old.observation().lineage_changed {
-            let was_reset = old.recorded_links().is_none()
-                && old.recorded_syncs() > report.replication.full_syncs;
-            return match old.may_be_replaced {
-                true if was_reset => Self::UnrecordedReplication,
-                false if old.is_group && old.stored[1].is_empty() => Self::UnrecordedReplication,
-                false if report.facts.promoted => Self::Failover,
-                _ => Self::Resynchronization,
-            };
+        if let Some(marker) = stored.filter(|_| old.observation().lineage_changed) {
+            return Self::of_another_lineage(old, marker);
         }
         let is_young = |started: ServerTime| report.facts.time < started.plus(quarantine);
         match (history.flushes > 0, history.evictions > 0) {
@@ -117,6 +111,28 @@ impl QuarantineCause {
             _ if old.is_group => Self::MissingMarker,
             _ if remembered.is_none() && history.started.is_some_and(is_young) => Self::Start,
             _ => Self::MissingMarker,
+        }
+    }
+
+    /// Why the process that `marker` admits may have followed another primary since.
+    fn of_another_lineage(old: &Snapshot, marker: Marker) -> Self {
+        let report = &old.report;
+        let was_reset =
+            old.recorded_links().is_none() && old.recorded_syncs() > report.replication.full_syncs;
+
+        // `masters admit` lets fencing tokens continue after `UnrecordedReplication`, and the new
+        // marker erases what the old one said of a loss. A time in 1970 records none, or one that an
+        // earlier admission has dealt with.
+        let unrecorded = match marker.since <= report.facts.time.long_before() {
+            true => Self::UnrecordedReplication,
+            false => Self::Unknown,
+        };
+
+        match old.may_be_replaced {
+            true if was_reset => unrecorded,
+            false if old.is_group && old.stored[1].is_empty() => unrecorded,
+            false if report.facts.promoted => Self::Failover,
+            _ => Self::Resynchronization,
         }
     }
 

@@ -168,7 +168,7 @@ impl Repairs {
         if let Some(admitted) = valid.filter(|it| is_intact && it.since <= long_ago) {
             return Ok(admitted);
         }
-        // That is the cause when `replicas` is new in the URL.
+        // That is the cause when `replicas` is new in the URL, unless the marker recorded a loss.
         let is_intact = is_intact || cause == Some(QuarantineCause::UnrecordedReplication);
         let jump = self
             .floor_at(seen.server.time)

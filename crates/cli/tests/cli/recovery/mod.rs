@@ -3,6 +3,7 @@
 mod cases;
 mod emptied;
 mod one_server;
+mod stated_replicas;
 mod year;
 
 use quorumlock_masters::Server;
