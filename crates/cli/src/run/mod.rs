@@ -405,7 +405,9 @@ async fn skipped(mut report: Report, plan: &Plan, settings: &Settings) -> Report
         };
         let start = period::read_record(settings, &plan.resource).await;
         let start = start.map_or_else(|| "an unknown time".to_owned(), crate::dates::show);
-        report.messages.push(format!("skipped: \"{name}\" {what}. The recorded period starts at {start}. A name has one record, so give each job its own"));
+        report.messages.push(format!(
+            "skipped: \"{name}\" {what}. The recorded period starts at {start}"
+        ));
     }
     report
 }

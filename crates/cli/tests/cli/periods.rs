@@ -291,6 +291,6 @@ fn a_job_that_another_jobs_record_skips_is_told_its_start() {
     );
     let start = output(on(&fleet), backup).out;
     let prune = job(&fleet, "--prefix p:", "exit 9");
-    let expected = format!("starts at {}. A name has one record", start.trim());
+    let expected = format!("starts at {}\n", start.trim());
     assert!(prune.expect(0).err.contains(&expected), "{prune:?}");
 }
