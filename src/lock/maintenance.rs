@@ -92,7 +92,8 @@ impl Redlock {
     /// A replicated group that is the only master needs this call once, before or after its first
     /// use. The caller then also asserts that it has lost no period's record, so at-most-once jobs
     /// are no longer refused. If a client has met it before, tokens [jump](crate::Builder::fence_jump),
-    /// except during the quarantine that follows the addition of `replicas` to its URL.
+    /// except during the quarantine that follows the addition of `replicas` to the URL of a primary
+    /// that has never restarted or lost data.
     ///
     /// # Errors
     /// - [`ErrorKind::Unreachable`]: a selected master could not be admitted (the others were), or
@@ -154,9 +155,14 @@ impl Redlock {
     /// three, or three of five, tokens [jump](crate::Builder::fence_jump). An ACL user who may not
     /// read all keys repairs those of the handle's prefix.
     ///
+    /// With [`Restarts::Off`] it works only while no master has been admitted, as when all clients
+    /// have that policy. Once all masters answer, it raises each counter and record to the highest
+    /// on any of them. It admits none, and waits for no quarantine.
+    ///
     /// # Errors
-    /// - [`ErrorKind::Unreachable`]: a master is down or could not be repaired; the others were.
-    /// - [`ErrorKind::BadConfiguration`]: the policy is `Off` or `ReadOnly`.
+    /// - [`ErrorKind::Unreachable`]: a master is down or could not be repaired; the others may have been.
+    /// - [`ErrorKind::BadConfiguration`]: the policy is `ReadOnly`, or it is `Off` and a master may
+    ///   have been admitted.
     /// - [`ErrorKind::Closed`]: called in a fork of the process that built the handle.
     ///
     /// # Cancel safety
@@ -182,14 +188,28 @@ impl Redlock {
     }
 
     async fn repair(&self, accept_loss: bool) -> Result<Vec<MasterAnswer>, Error> {
-        let config = self.core().settings.admission;
-        if matches!(config.policy, RestartPolicy::Off | RestartPolicy::ReadOnly) {
-            return Err(Error::configuration(
-                "masters cannot be repaired while restart detection is off or read-only",
-            ));
-        }
-        self.maintain(config.masters, self.core().repair_all(accept_loss))
-            .await
+        let core = self.core();
+        let config = core.settings.admission;
+        let answers = match config.policy {
+            RestartPolicy::Usual | RestartPolicy::Strict => {
+                self.when_settled(core.repair_all(accept_loss)).await?
+            }
+            RestartPolicy::Off => {
+                let answers = self.when_settled(core.repair_unmarked()).await?;
+                answers.ok_or_else(|| {
+                    Error::configuration(
+                        "masters cannot be repaired while restart detection is off, unless their \
+                         restart markers show that none was ever admitted; use the default mode",
+                    )
+                })?
+            }
+            RestartPolicy::ReadOnly => {
+                return Err(Error::configuration(
+                    "masters cannot be repaired while restart detection is read-only",
+                ));
+            }
+        };
+        self.require(config.masters, answers)
     }
 
     /// Records `ttl` as the maximum TTL on all masters, without affecting locks or quarantines.

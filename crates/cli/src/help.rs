@@ -257,7 +257,9 @@ If an --at-most-once job is refused because a restart may have lost its record,
 check that it has not run. This command then ends the refusal, for this job and
 this loss.
 
-On masters that look new, it does nothing unless --restarts is strict.
+If no master has been admitted, as when all clients use --restarts off, it
+deletes the record and admits none. Emptied masters look the same. If their
+clients use --restarts strict, pass that too, or the job may still be refused.
 
 With --json: {resource, forgotten}, which is {start, date} or null.";
 
@@ -379,7 +381,13 @@ too few of them are intact, fencing tokens jump to the time in microseconds,
 unless QUORUMLOCK_FENCE_JUMP is off. It needs all masters and the permission
 +scan. A user who may not read all keys repairs those of its --prefix.
 
-On masters that look new, it does nothing unless --restarts is strict.
+Run it after each change of the list of masters too.
+
+If no master has been admitted, as when all clients use --restarts off, it
+raises each counter and record to the highest on any master. It then admits
+none, and does not wait. Emptied masters look the same. If their clients use
+--restarts strict, pass that too, so that it waits for the quarantine.
+Once a master has been admitted, it refuses --restarts off.
 
 With --json: {\"masters\": [{index, address, answer, detail}]}.";
 

@@ -1,27 +1,37 @@
-//! Keeps `masters repair` and `forget` from treating masters without restart markers as new.
+//! Runs `masters repair` and `forget` without treating masters that lack restart markers as new.
 //!
 //! Operators run them just after a loss, and perhaps without the strict mode of their clients. The
-//! markers of a new deployment would then let those clients skip the quarantine.
+//! markers of a new deployment would then let those clients skip the quarantine. But masters also
+//! lack markers if their clients run without restart detection, and then there is work to do.
 //!
 //! Invariant: a handle that may write such markers is built only after a master was seen in use.
+//! Stored data is no such evidence, since an emptied master fills up again.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use quorumlock::quorum::MARKER_KEY;
 use quorumlock::{Builder, Diagnosis, Membership, Redlock, Restarts};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::{self, Answer};
-use crate::session;
 use crate::settings::Settings;
 use crate::waiting::Waiting;
+use crate::{direct, session};
 
 /// How often to look again while masters are missing.
 const RECHECK_EVERY: Duration = Duration::from_millis(250);
 
-const NOTHING_DONE: &str = "nothing was done: no master has been admitted, so they are new or were emptied\n  \
-    hint: if your clients use --restarts strict or off, run this with the same mode";
+/// What a client stores on a master while it waits for its admission.
+const ADMISSION_KEYS: [&str; 2] = [MARKER_KEY, "quorumlock:repair"];
+
+const NOTHING_DONE: &str = "nothing was done: the masters have no data, so they are new or were emptied\n  \
+    hint: if your clients use --restarts strict, run this with the same mode";
+
+const RAN_UNWATCHED: &str = "no master has been admitted, so this ran as with --restarts off\n  \
+    hint: if your clients use --restarts strict, run it again with the same mode";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Masters {
@@ -31,13 +41,14 @@ enum Masters {
     Unknown,
 }
 
-/// As [`session::run`], but answers with `instead` if the masters look new.
-pub(crate) async fn run_unless_new(
+/// As [`session::run`], except on masters that look new. There `work` runs without restart
+/// detection, or `on_empty` answers if they have no data.
+pub(crate) async fn run_without_admitting(
     builder: Builder,
     settings: &Settings,
     waiting: Option<&Waiting>,
-    work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
-    instead: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
+    work: impl AsyncFn(&Redlock) -> Result<Answer, Failure>,
+    on_empty: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
     let builder = builder.masters(settings.addresses()?);
     let connect = |restarts| {
@@ -51,11 +62,10 @@ pub(crate) async fn run_unless_new(
     if matches!(settings.restarts(), Restarts::Strict | Restarts::Off) {
         return session::run_after(connect(settings.restarts()), settings, waiting, work).await;
     }
+
     let found = Cell::new(Masters::Unknown);
     let connecting = async {
         let reader = connect(Restarts::ReadOnly).await?;
-        let end = waiting.and_then(|it| Some(it.began().after(it.bound()?)));
-        let left = end.map_or(Duration::MAX, |end| end.left());
         let choose = async {
             found.set(examine(&reader).await);
             match found.get() {
@@ -65,20 +75,57 @@ pub(crate) async fn run_unless_new(
             }
         };
         // If the wait is over, the reader serves to report why.
-        let chosen = tokio::time::timeout(left, choose).await;
-        chosen.unwrap_or(Ok(reader))
+        within_wait(waiting, choose).await.unwrap_or(Ok(reader))
     };
-    session::run_after(connecting, settings, waiting, async |redlock| {
+
+    // Further handles are closed at the end, so that a signal leaves no lock behind.
+    let further = RefCell::new(Vec::new());
+    let reconnect = async |restarts| {
+        let redlock = connect(restarts).await?;
+        further.borrow_mut().push(redlock.clone());
+        Ok::<_, Failure>(redlock)
+    };
+
+    let result = session::run_after(connecting, settings, waiting, async |redlock| {
         tokio::select! {
             biased;
             () = until_new(redlock, found.get()) => {}
             result = work(redlock) => return result,
         }
-        instead(redlock)
-            .await
-            .inspect(|_| render::complain(NOTHING_DONE))
+
+        // Empty masters are left alone. A scan would need a permission, and a lock's release would
+        // look like a flush to later clients, whose quarantine could then not count from the restart.
+        if within_wait(waiting, are_empty(settings)).await == Some(true) {
+            let result = on_empty(redlock).await;
+            return result.inspect(|_| render::complain(NOTHING_DONE));
+        }
+
+        let Some(unwatched) = within_wait(waiting, reconnect(Restarts::Off)).await else {
+            return work(redlock).await;
+        };
+        match work(&unwatched?).await {
+            // Such a repair is refused if a client has admitted the masters meanwhile.
+            Err(failure)
+                if failure.exit == Exit::BadInput && examine(redlock).await == Masters::InUse =>
+            {
+                work(&reconnect(settings.restarts()).await?).await
+            }
+            result => result.inspect(|_| render::complain(RAN_UNWATCHED)),
+        }
     })
-    .await
+    .await;
+
+    for redlock in further.take() {
+        session::close(&redlock).await;
+    }
+    result
+}
+
+/// Runs `step`, unless the time that `--wait` allows ends first.
+async fn within_wait<T>(waiting: Option<&Waiting>, step: impl Future<Output = T>) -> Option<T> {
+    let end = waiting.and_then(|waiting| Some(waiting.began().after(waiting.bound()?)));
+    let left = end.map_or(Duration::MAX, |end| end.left());
+    tokio::time::timeout(left, step).await.ok()
 }
 
 /// Returns once the masters look new, as they may when the missing ones are back.
@@ -100,12 +147,64 @@ async fn examine(redlock: &Redlock) -> Masters {
     let Ok(masters) = redlock.diagnose(Restarts::Guarded).await else {
         return Masters::Unknown;
     };
-    let would_be_new = |it: &Diagnosis| it.membership == Membership::Member && !it.needs_repair;
-    if masters.iter().any(|it| it.was_admitted) {
+
+    let would_be_new =
+        |master: &Diagnosis| master.membership == Membership::Member && !master.needs_repair;
+    if masters.iter().any(|master| master.was_admitted) {
         Masters::InUse
     } else if masters.iter().all(would_be_new) {
         Masters::LookNew
     } else {
         Masters::Unknown
+    }
+}
+
+/// Whether every master reports that it has no data.
+async fn are_empty(settings: &Settings) -> bool {
+    let Ok(masters) = direct::entries(settings) else {
+        return false;
+    };
+    let limit = settings.connect_timeout();
+    let counts = join_all(masters.iter().map(|master| count_data(master, limit))).await;
+    counts.iter().all(|count| *count == Some(0))
+}
+
+/// How many keys the master's database has beside the [`ADMISSION_KEYS`]. Unlike `DBSIZE` and
+/// `SCAN`, these commands are in every published ACL.
+async fn count_data(master: &direct::Entry, limit: Duration) -> Option<usize> {
+    let mut connection = master.locate().await.ok()?.connect(limit).await.ok()?;
+
+    // These are read first, so that one which appears meanwhile cannot hide another key.
+    let mut own = 0;
+    for key in ADMISSION_KEYS {
+        let reply = connection.query(&[b"GET", key.as_bytes()]).await;
+        own += usize::from(reply.is_ok_and(|value| direct::bytes(&value).is_some()));
+    }
+
+    let info = direct::text(&connection.query(&[b"INFO", b"keyspace"]).await.ok()?)?;
+    keys_in(&info, master.database())?.checked_sub(own)
+}
+
+/// The number of keys in `database`, according to `INFO keyspace`, which lists no empty database.
+fn keys_in(info: &str, database: i64) -> Option<usize> {
+    let section = info.strip_prefix("# Keyspace")?;
+    match section.split_once(&format!("db{database}:keys=")) {
+        Some((_, fields)) => fields.split(',').next()?.parse().ok(),
+        None => Some(0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_keyspace_section_shows_that_a_database_is_empty() {
+        let info = "# Keyspace\r\ndb1:keys=7,expires=2,avg_ttl=9\r\ndb10:keys=3,expires=0\r\n";
+        assert_eq!(
+            [0, 1, 10].map(|database| keys_in(info, database)),
+            [Some(0), Some(7), Some(3)]
+        );
+        assert_eq!(keys_in("", 0), None);
     }
 }

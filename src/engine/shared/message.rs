@@ -81,6 +81,8 @@ queries! {
     Admit = admit(masters: Members) -> Vec<Answer>;
     SetMaxTtl = set_max_ttl(ttl: Duration) -> Vec<Answer>;
     RepairAll = repair_all(accept_loss: bool) -> Vec<Answer>;
+    /// `None` if a master may have been admitted.
+    RepairUnmarked = repair_unmarked() -> Option<Vec<Answer>>;
     BoundFences = bound_fences() -> Vec<Answer>;
 }
 

@@ -133,6 +133,7 @@ impl Tasks {
             Admit(masters) => tasks.maintenance.admit(masters),
             SetMaxTtl(ttl) => tasks.maintenance.set_max_ttl(ttl),
             RepairAll(accept_loss) => tasks.repairs.repair_all(accept_loss),
+            RepairUnmarked() => tasks.repairs.repair_unmarked(),
             BoundFences() => tasks.repairs.bound_fences(),
         }
     }

@@ -13,6 +13,7 @@ mod copy;
 mod jump;
 mod periods;
 mod transfer;
+mod unmarked;
 
 use self::copy::Copier;
 use self::transfer::{Method, Transfer};
@@ -173,12 +174,7 @@ impl Repairs {
         // After a change of the master list, a token may be on fewer masters than a quorum, and no
         // record shows that. Any quorum still includes one of them, so copy from the first quorum.
         let copy_to_all = async |source| match source < self.engine.quorum_config.quorum() {
-            true => match self.copy_to_all(source, self.widest_scope()).await {
-                Err(fault) if fault.kind() == FaultKind::NoPermission => {
-                    self.copy_to_all(source, Scope::OwnPrefix).await
-                }
-                result => result,
-            },
+            true => self.copy_counters_to_all(source).await,
             false => Ok(()),
         };
         let copied = self.engine.on_each(all, copy_to_all).await;
@@ -197,27 +193,40 @@ impl Repairs {
         }
     }
 
-    /// Raises the counters of all other masters to those of `source`.
-    async fn copy_to_all(&self, source: usize, scope: Scope) -> Result<(), Fault> {
+    /// Raises the counters of all other masters to those of `source`, in the widest scope that the
+    /// ACL allows.
+    async fn copy_counters_to_all(&self, source: usize) -> Result<(), Fault> {
+        let copy = async |scope| {
+            let copier = self.copier_to_all(source, scope)?;
+            let mut stage = CopyStage::START;
+            while stage != CopyStage::Done {
+                stage = copier.copy(stage).await?;
+            }
+            Ok::<_, Fault>(())
+        };
+
+        match copy(self.widest_scope()).await {
+            Err(fault) if fault.kind() == FaultKind::NoPermission => copy(Scope::OwnPrefix).await,
+            result => result,
+        }
+    }
+
+    fn copier_to_all(&self, source: usize, scope: Scope) -> Result<Copier<'_>, Fault> {
         let id = self.source_id(source);
         if id.is_none() || self.unrepaired(source).is_some() {
             return Err(changed());
         }
+
         let mut targets = self.engine.core.all_masters();
         targets.remove(source);
-        let copier = Copier {
+        Ok(Copier {
             repairs: self,
             scope,
             source,
             id,
             targets,
             jump: None,
-        };
-        let mut stage = CopyStage::START;
-        while stage != CopyStage::Done {
-            stage = copier.copy(stage).await?;
-        }
-        Ok(())
+        })
     }
 
     /// Fails for a master whose data losses go unnoticed. Otherwise records the repair under this

@@ -35,7 +35,7 @@ pub(crate) async fn forget(
             ..answer(&resource, None)
         })
     };
-    unmarked::run_unless_new(
+    unmarked::run_without_admitting(
         Redlock::builder().identify(),
         settings,
         Some(waiting),

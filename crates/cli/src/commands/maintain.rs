@@ -24,7 +24,7 @@ pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Resul
         Maintenance::BoundFences { .. } => Restarts::ReadOnly,
         Maintenance::Admit { .. } | Maintenance::SetMaxTtl { .. } => Restarts::Off,
         Maintenance::Repair { .. } => {
-            return unmarked::run_unless_new(
+            return unmarked::run_without_admitting(
                 Redlock::builder(),
                 settings,
                 None,
@@ -43,7 +43,7 @@ async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Fail
             let indices: Vec<usize> = place.iter().map(|place| usize::from(*place) - 1).collect();
             (redlock.admit_masters(&indices).await?, "admitted")
         }
-        Maintenance::Repair { accept_loss } => (repair(redlock, *accept_loss).await?, "intact"),
+        Maintenance::Repair { accept_loss } => (repair(redlock, *accept_loss).await?, "done"),
         Maintenance::SetMaxTtl { ttl } => (redlock.set_max_ttl(*ttl).await?, "updated"),
         Maintenance::BoundFences { .. } => (redlock.bound_fence_storage().await?, "bounded"),
     };
@@ -97,7 +97,7 @@ async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer
     })
 }
 
-/// The result for masters that look new. Its JSON is that of any repair with nothing to copy.
+/// The result for empty masters. Its JSON is that of any repair with nothing to copy.
 async fn nothing_to_repair(redlock: &Redlock) -> Result<Answer, Failure> {
     // The status of any name lists the masters.
     let status = redlock.status("repair").await?;

@@ -13,6 +13,9 @@ use crate::master::commands::scan::{scan, scanned};
 use crate::master::{Fault, FaultKind, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
 
+const NOT_PERMITTED: &str = "the records of periodic jobs were not repaired; that needs \
+                             ~quorumlock:done:* and ~quorumlock:periods, or the prefix of those jobs";
+
 impl Repairs {
     /// Without the permissions this does nothing, and the jobs stay refused.
     pub(super) async fn repair_periods(&self, target: usize) -> Result<(), Fault> {
@@ -30,11 +33,21 @@ impl Repairs {
             }
         }
         if !is_permitted {
-            self.engine.notice(
-                "the records of periodic jobs were not repaired; that needs ~quorumlock:done:* and \
-                 ~quorumlock:periods, or the prefix of those jobs",
-            );
+            self.engine.notice(NOT_PERMITTED);
         }
+        Ok(())
+    }
+
+    /// Raises the records of all other masters to those of `source`, and makes none of them a witness.
+    pub(super) async fn copy_periods_to_all(&self, source: usize) -> Result<(), Fault> {
+        for scope in [self.widest_scope(), Scope::OwnPrefix] {
+            match self.copier_to_all(source, scope)?.copy_periods().await {
+                Err(fault) if fault.kind() == FaultKind::NoPermission => {}
+                result => return result.map(drop),
+            }
+        }
+
+        self.engine.notice(NOT_PERMITTED);
         Ok(())
     }
 

@@ -4,6 +4,7 @@ mod cases;
 mod emptied;
 mod one_server;
 mod stated_replicas;
+mod unmarked;
 mod year;
 
 use quorumlock_masters::Server;
