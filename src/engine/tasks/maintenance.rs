@@ -210,8 +210,10 @@ impl Maintenance {
             if before.iter().all(|it| it.max_ttl.is_none()) {
                 let max_ttl = self.engine.core.settings.markers.current_max_ttl();
                 self.engine.notice(format!(
-                    "recorded a maximum TTL of {max_ttl:?}, which all clients must use; the \
-                     masters count as new, so whatever they held before is lost"
+                    "recorded a maximum TTL of {max_ttl:?}, which all clients must use. The \
+                     masters had no restart marker and now count as new; no data was erased. If they \
+                     were in use before a restart or flush, they have lost their locks, and one that \
+                     is still held can get a second holder"
                 ));
             } else if let Membership::Quarantined { left } = diagnosis.membership {
                 self.engine.notice(format!(

@@ -185,6 +185,20 @@ fn admit_keeps_a_maximum_ttl_and_warns_during_a_quarantine() {
 }
 
 #[test]
+fn admit_and_repair_say_only_what_they_did_to_an_emptied_server() {
+    let fleet = Fleet::start(1);
+    let shell = Shell::new(fleet.urls()).with("RESTARTS", "strict");
+    let said = shell.run("masters admit");
+    for text in ["no data was erased", "they have lost their locks"] {
+        assert!(said.expect(0).err.contains(text), "{said:?}");
+    }
+
+    restart_empty(&fleet);
+    let said = shell.run("masters repair");
+    assert_eq!(said.expect(0).out.split_whitespace().last(), Some("done"));
+}
+
+#[test]
 fn admit_records_a_stated_maximum_ttl_with_a_warning() {
     let (_fleet, shell) = used(3);
     let said = shell.run("masters admit 1 --max-ttl 40s");
