@@ -17,6 +17,7 @@ mod history;
 mod network;
 mod operator;
 mod plan;
+mod procedures;
 mod recoveries;
 mod regressions;
 mod rivals;
