@@ -27,8 +27,15 @@ const RECHECK_EVERY: Duration = Duration::from_millis(250);
 /// What a client stores on a master while it waits for its admission.
 const ADMISSION_KEYS: [&str; 2] = [MARKER_KEY, "quorumlock:repair"];
 
-const NOTHING_DONE: &str = "nothing was done: the masters have no data, so they are new or were emptied\n  \
-    hint: if your clients use --restarts strict, run this with the same mode";
+/// What it also stores on a group. Even a read-only handle writes the first.
+const GROUP_KEYS: [&str; 3] = [
+    "quorumlock:confirm",
+    "quorumlock:lineage",
+    "quorumlock:links",
+];
+
+const STRICT_HINT: &str =
+    "hint: if your clients use --restarts strict, run this with the same mode";
 
 const RAN_UNWATCHED: &str = "no master has been admitted, so this ran as with --restarts off\n  \
     hint: if your clients use --restarts strict, run it again with the same mode";
@@ -41,14 +48,37 @@ enum Masters {
     Unknown,
 }
 
+/// What a command works on.
+#[derive(Clone, Copy)]
+pub(crate) enum Subject<'a> {
+    AllData,
+    Job(&'a [u8]),
+}
+
+impl Subject<'_> {
+    /// Why there is nothing to do, if every master shows that.
+    async fn absence(self, settings: &Settings) -> Option<&'static str> {
+        if are_empty(settings).await {
+            return Some("the masters have no data, so they are new or were emptied");
+        }
+
+        let Self::Job(resource) = self else {
+            return None;
+        };
+        let is_absent = is_job_absent(settings, resource).await;
+        is_absent.then_some("no master has been admitted, and none has a record of this job")
+    }
+}
+
 /// As [`session::run`], except on masters that look new. There `work` runs without restart
-/// detection, or `on_empty` answers if they have no data.
+/// detection, or `on_absent` answers if they have nothing of the `subject`.
 pub(crate) async fn run_without_admitting(
     builder: Builder,
     settings: &Settings,
     waiting: Option<&Waiting>,
+    subject: Subject<'_>,
     work: impl AsyncFn(&Redlock) -> Result<Answer, Failure>,
-    on_empty: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
+    on_absent: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
     let builder = builder.masters(settings.addresses()?);
     let connect = |restarts| {
@@ -93,11 +123,12 @@ pub(crate) async fn run_without_admitting(
             result = work(redlock) => return result,
         }
 
-        // Empty masters are left alone. A scan would need a permission, and a lock's release would
-        // look like a flush to later clients, whose quarantine could then not count from the restart.
-        if within_wait(waiting, are_empty(settings)).await == Some(true) {
-            let result = on_empty(redlock).await;
-            return result.inspect(|_| render::complain(NOTHING_DONE));
+        // Needless work has a cost. A scan would need a permission, and a lock's release would look
+        // like a flush to later clients, whose quarantine could then not count from the restart.
+        if let Some(Some(reason)) = within_wait(waiting, subject.absence(settings)).await {
+            let message = format!("nothing was done: {reason}\n  {STRICT_HINT}");
+            let result = on_absent(redlock).await;
+            return result.inspect(|_| render::complain(&message));
         }
 
         let Some(unwatched) = within_wait(waiting, reconnect(Restarts::Off)).await else {
@@ -159,6 +190,26 @@ async fn examine(redlock: &Redlock) -> Masters {
     }
 }
 
+/// Whether every master reports that it has neither the job's lock nor its record.
+async fn is_job_absent(settings: &Settings, resource: &[u8]) -> bool {
+    let Ok(masters) = direct::entries(settings) else {
+        return false;
+    };
+    let limit = settings.connect_timeout();
+    let lock = [settings.prefix().unwrap_or_default(), resource].concat();
+    let record = [b"quorumlock:done:".as_slice(), &lock].concat();
+
+    // The lock is read first, because a running job writes its record before it releases.
+    let lacks_both = async |master: &direct::Entry| -> direct::QueryResult<bool> {
+        let mut connection = master.locate().await?.connect(limit).await?;
+        let holder = connection.query(&[b"GET", &lock]).await?;
+        let start = connection.query(&[b"GET", &record]).await?;
+        Ok(direct::bytes(&holder).is_none() && direct::bytes(&start).is_none())
+    };
+    let replies = join_all(masters.iter().map(lacks_both)).await;
+    replies.iter().all(|reply| *reply == Ok(true))
+}
+
 /// Whether every master reports that it has no data.
 async fn are_empty(settings: &Settings) -> bool {
     let Ok(masters) = direct::entries(settings) else {
@@ -169,14 +220,16 @@ async fn are_empty(settings: &Settings) -> bool {
     counts.iter().all(|count| *count == Some(0))
 }
 
-/// How many keys the master's database has beside the [`ADMISSION_KEYS`]. Unlike `DBSIZE` and
-/// `SCAN`, these commands are in every published ACL.
+/// How many keys the master's database has beside the [`ADMISSION_KEYS`] and [`GROUP_KEYS`].
+/// Unlike `DBSIZE` and `SCAN`, these commands are in every published ACL.
 async fn count_data(master: &direct::Entry, limit: Duration) -> Option<usize> {
     let mut connection = master.locate().await.ok()?.connect(limit).await.ok()?;
 
     // These are read first, so that one which appears meanwhile cannot hide another key.
     let mut own = 0;
-    for key in ADMISSION_KEYS {
+    let is_group = master.master.replicas().is_some();
+    let group_keys = GROUP_KEYS.into_iter().filter(|_| is_group);
+    for key in ADMISSION_KEYS.into_iter().chain(group_keys) {
         let reply = connection.query(&[b"GET", key.as_bytes()]).await;
         own += usize::from(reply.is_ok_and(|value| direct::bytes(&value).is_some()));
     }

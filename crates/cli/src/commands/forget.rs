@@ -39,6 +39,7 @@ pub(crate) async fn forget(
         Redlock::builder().identify(),
         settings,
         Some(waiting),
+        unmarked::Subject::Job(&resource),
         delete,
         skip,
     )

@@ -28,6 +28,7 @@ pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Resul
                 Redlock::builder(),
                 settings,
                 None,
+                unmarked::Subject::AllData,
                 work,
                 nothing_to_repair,
             )

@@ -1,6 +1,6 @@
 //! `masters repair` and `forget` on masters that have data and were never admitted.
 
-use quorumlock_masters::{Fleet, Server};
+use quorumlock_masters::{Fleet, Group, Server};
 
 use super::Outcome::{Ran, Skipped};
 use super::{Shell, restart_empty, tell};
@@ -105,6 +105,18 @@ fn a_repair_needs_scan_only_for_several_masters_with_data() {
 }
 
 #[test]
+fn a_repair_of_empty_groups_needs_no_scan() {
+    let groups = [Group::start(2), Group::start(2)];
+    let url = |group: &Group| as_user(group, "+@all -scan ~* &*").remove(0) + "?replicas=2";
+    let without_scan = operator(groups.iter().map(url).collect());
+    without_scan.run("masters repair").expect(0);
+
+    let strict = without_scan.with("RESTARTS", "strict");
+    strict.run("run a -n -- true").expect(69);
+    without_scan.run("masters repair").expect(0);
+}
+
+#[test]
 fn a_repair_without_restart_detection_needs_every_master_and_none_admitted() {
     let fleet = Fleet::start(3);
     tell(&fleet[..1], "SET quorumlock:fence:a 7");
@@ -148,6 +160,22 @@ fn forget_leaves_the_record_of_a_running_job() {
     jobs.run("acquire job --ttl 1h").expect(0);
     operator(fleet.urls()).run("forget job -n").expect(75);
     assert!(fleet[0].exists("quorumlock:done:job"));
+
+    // In its first run, a job has no record yet.
+    jobs.run("acquire first --ttl 1h").expect(0);
+    operator(fleet.urls()).run("forget first -n").expect(75);
+}
+
+/// After any delete, strict clients could no longer count the quarantine from the server's start.
+#[test]
+fn forget_deletes_nothing_if_only_other_data_exists() {
+    let fleet = Fleet::start(1);
+    tell(&fleet, "SET cached 1");
+    let said = operator(fleet.urls()).run("forget job --json");
+    assert!(said.expect(0).json()["forgotten"].is_null(), "{said:?}");
+
+    let calls = fleet[0].command(&["INFO", "commandstats"]).unwrap().text();
+    assert!(!calls.contains("cmdstat_del"), "{calls}");
 }
 
 /// The holder's lock is lost, and other programs have written to the masters since.
