@@ -4,7 +4,7 @@ use super::AdmissionDriver;
 use crate::master::commands::parse;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{CAUSE_KEY, QuarantineCause, Script, ask};
-use crate::quorum::{Marker, MarkerState, ServerTime};
+use crate::quorum::{Marker, MarkerState, Observation, ServerTime};
 use redis::Value;
 
 impl AdmissionDriver {
@@ -32,13 +32,38 @@ impl AdmissionDriver {
         snapshot
     }
 
+    /// Adds the cause of a group's running quarantine to a reading that calls for another one.
+    pub(super) async fn with_earlier_cause(&self, master: usize, mut old: Snapshot) -> Snapshot {
+        let seen = old.observation();
+        let is_replaced = old.is_group && seen.lineage_changed;
+        let Some(marker) = self.running_quarantine(&seen).filter(|_| is_replaced) else {
+            return old;
+        };
+
+        // A user with a narrower ACL than ours has recorded it under the prefix.
+        let prefix = &self.engine.core.settings.prefix;
+        for key in self.engine.group(master).record_keys(CAUSE_KEY, prefix) {
+            if old.earlier_cause.is_none() && self.may_set(master, &key).await {
+                let reply = self.engine.query(master, ask(&[b"GET", &key])).await.ok();
+                let record = reply.as_ref().and_then(parse::text).unwrap_or_default();
+                old.earlier_cause = QuarantineCause::from_record(record, marker);
+            }
+        }
+        old
+    }
+
     fn marker_in_quarantine(&self, snapshot: &Snapshot) -> Option<Marker> {
         let seen = snapshot.observation();
+        self.running_quarantine(&seen)
+            .filter(|_| !seen.lineage_changed)
+    }
+
+    /// The marker, if it is this process's and its quarantine has not ended.
+    fn running_quarantine(&self, seen: &Observation) -> Option<Marker> {
         let period = self.engine.core.settings.markers.config().quarantine();
         seen.marker.filter(|marker| {
             marker.state == MarkerState::Member
                 && marker.run_id == seen.server.run_id
-                && !seen.lineage_changed
                 && marker.since > ServerTime::LONG_AGO
                 && marker.since.plus(period) > seen.server.time
         })

@@ -30,7 +30,8 @@ impl AdmissionDriver {
         statistics: bool,
     ) -> Result<Snapshot, Fault> {
         if !self.engine.group(master).confirms() {
-            return self.read_with_lineage(master, statistics).await;
+            let snapshot = self.read_with_lineage(master, statistics).await?;
+            return Ok(self.with_earlier_cause(master, snapshot).await);
         }
         // A plain server that forbids these commands votes without restart detection. A replicated
         // master must not, so the fault is changed to one that keeps it out.
@@ -62,7 +63,7 @@ impl AdmissionDriver {
                     .await
                 {
                     Err(fault) if fault.is_unsupported() => refusal = fault,
-                    result => return result,
+                    result => return Ok(self.with_earlier_cause(master, result?).await),
                 }
             }
         }
