@@ -7,10 +7,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, on, run, steal};
-use quorumlock_masters::{Fleet, Stopwatch, pause};
+use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, children, on, run, steal};
+use quorumlock_masters::{Fleet, Stopwatch, eventually, pause};
+use rustix::process::{Signal, kill_process};
 
 const TTL: Duration = Duration::from_millis(1_500);
+/// Long enough that a healthy holder survives a busy host.
+const LONG_TTL: Duration = Duration::from_secs(8);
 const THEFTS: usize = 40;
 const THREADS: usize = 4;
 const OUTAGES: usize = 12;
@@ -21,7 +24,15 @@ const FIRST: &str = r#"exec 8>>"$1"; flock -n 8 || { echo OVERLAP; exit 1; }
 const SECOND: &str = r#"exec 8>>"$1"; flock -n 8 || { echo OVERLAP; exit 1; }; echo second"#;
 
 /// `inject` makes a running command lose its lock. A waiting one must not start before it has ended.
-fn check(fleet: &Fleet, folder: &Path, name: &str, inject: impl FnOnce()) {
+///
+/// Returns the exit status of the first `quorumlock`.
+fn check(
+    fleet: &Fleet,
+    folder: &Path,
+    name: &str,
+    ttl: Duration,
+    inject: impl FnOnce(&Running),
+) -> i32 {
     let (one, two) = (
         JobOutput::new(folder, &format!("{name}.1")),
         JobOutput::new(folder, &format!("{name}.2")),
@@ -35,11 +46,12 @@ fn check(fleet: &Fleet, folder: &Path, name: &str, inject: impl FnOnce()) {
         words.push(file.clone());
         words
     };
-    let options = format!("{name} --ttl {}ms", TTL.as_millis());
+    let options = format!("{name} --ttl {}ms", ttl.as_millis());
     let first = Running::start(on(fleet), run(&options, &with_file(one.script(FIRST))));
     one.expect("ready");
     let second = Running::start(on(fleet), run(&options, &with_file(two.script(SECOND))));
-    inject();
+
+    inject(&first);
     assert_eq!(
         two.ended(WAIT_LIMIT),
         ["second"],
@@ -47,8 +59,12 @@ fn check(fleet: &Fleet, folder: &Path, name: &str, inject: impl FnOnce()) {
     );
     second.end().expect(0);
     assert_eq!(one.ended(WAIT_LIMIT), [""; 0], "{name}: the first command");
-    first.end().expect(76);
+
+    // It may have been stopped.
+    first.signal(Signal::CONT);
+    let status = first.end().code();
     fleet.assert_no_key(name, SOON);
+    status
 }
 
 #[test]
@@ -61,7 +77,8 @@ fn case_40_no_second_child_before_the_first_has_ended_over_thefts() {
             scope.spawn(move || {
                 for round in 0..THEFTS / THREADS {
                     let name = format!("theft-{worker}-{round}");
-                    check(fleet, folder, &name, || steal(fleet, &name, TTL));
+                    let theft = |_: &Running| steal(fleet, &name, TTL);
+                    assert_eq!(check(fleet, folder, &name, TTL, theft), 76);
                 }
             });
         }
@@ -73,7 +90,8 @@ fn case_40_no_second_child_before_the_first_has_ended_over_outages() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
     let watch = Stopwatch::start();
     for round in 0..OUTAGES {
-        check(&fleet, folder.path(), &format!("outage-{round}"), || {
+        let name = format!("outage-{round}");
+        let status = check(&fleet, folder.path(), &name, TTL, |_| {
             fleet[0].pause();
             fleet[1].pause();
             // After a TTL the first command's keys have expired, so the second can acquire at once.
@@ -81,6 +99,47 @@ fn case_40_no_second_child_before_the_first_has_ended_over_outages() {
             fleet[0].resume();
             fleet[1].resume();
         });
+        assert_eq!(status, 76);
     }
     assert!(watch.elapsed() > TTL * u32::try_from(OUTAGES).unwrap());
+}
+
+/// As [`check`], once, with a grace period of 2 s and masters of its own.
+fn check_once(inject: impl FnOnce(&Fleet, &Running)) -> i32 {
+    let fleet = Fleet::start(3);
+    let folder = tempfile::tempdir().unwrap();
+    check(&fleet, folder.path(), "k", LONG_TTL, |first| {
+        inject(&fleet, first)
+    })
+}
+
+#[test]
+fn quorumlock_is_stopped_and_the_warden_acts_alone() {
+    assert_eq!(check_once(|_, first| first.signal(Signal::STOP)), 76);
+}
+
+#[test]
+fn case_40_no_second_child_after_quorumlock_is_killed() {
+    assert_eq!(check_once(|_, first| first.signal(Signal::KILL)), 137);
+}
+
+/// A whole grace period from the moment of the kill would end after the keys have expired.
+#[test]
+fn case_40_no_second_child_after_quorumlock_is_killed_near_the_deadline() {
+    let status = check_once(|fleet, first| {
+        first.signal(Signal::STOP);
+        let is_near = || fleet[0].pttl("k") < Some(Duration::from_secs(1));
+        assert!(eventually(WAIT_LIMIT, is_near));
+        first.signal(Signal::KILL);
+    });
+    assert_eq!(status, 137);
+}
+
+#[test]
+fn the_warden_is_stopped_and_quorumlock_does_its_work() {
+    let status = check_once(|fleet, first| {
+        kill_process(children(first.pid())[0], Signal::STOP).unwrap();
+        steal(fleet, "k", LONG_TTL);
+    });
+    assert_eq!(status, 76);
 }

@@ -207,6 +207,17 @@ impl Drop for Running {
     }
 }
 
+/// The child processes that the main thread of a process has started.
+pub(crate) fn children(of: Pid) -> Vec<Pid> {
+    let raw = of.as_raw_nonzero();
+    let listed = std::fs::read_to_string(format!("/proc/{raw}/task/{raw}/children"));
+    let numbers = listed.unwrap_or_default();
+    let numbers = numbers.split_whitespace();
+    numbers
+        .filter_map(|number| Pid::from_raw(number.parse().ok()?))
+        .collect()
+}
+
 /// A named pipe for the standard output of COMMAND and its descendants.
 ///
 /// Its end of file proves that all of them have exited.

@@ -1,11 +1,12 @@
 //! The supervisor process (warden) ends COMMAND in time, even if it or `quorumlock` is killed or
 //! stopped.
 //!
-//! Where relevant, COMMAND ignores SIGTERM and leaves its process group and session.
+//! Where relevant, COMMAND ignores SIGTERM and leaves its process group and session. The tests in
+//! `kill_deadline` show that it has ended before the next holder starts.
 
 use std::time::Duration;
 
-use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, on, output, run, steal};
+use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, children, on, output, run, steal};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -55,16 +56,6 @@ impl Case {
     }
 }
 
-/// Everything must be gone before the validity ends: less than a TTL after the last extension.
-///
-/// A grace period that began at the deadline would end 4 s later. The warden's unit test has the exact times.
-fn check_gone_in_time(inject: impl Fn(&Case)) -> Case {
-    let case = start("--ttl 8s --grace 4s", IGNORES_TERM);
-    inject(&case);
-    case.job_output.ended(Duration::from_secs(10));
-    case
-}
-
 #[test]
 fn case_39_quorumlock_is_killed_and_command_with_it() {
     let ttl = Duration::from_secs(60);
@@ -90,11 +81,6 @@ fn quorumlock_is_killed_and_command_ignores_term() {
     case.running.signal(Signal::KILL);
     // KILL follows after the grace period, long before the deadline.
     case.job_output.ended(Duration::from_secs(10));
-}
-
-#[test]
-fn quorumlock_is_stopped_and_the_warden_acts_alone() {
-    check_gone_in_time(|case| case.running.signal(Signal::STOP));
 }
 
 #[test]
@@ -157,15 +143,6 @@ fn the_warden_is_killed_and_command_with_it() {
 }
 
 #[test]
-fn the_warden_is_stopped_and_quorumlock_does_its_work() {
-    let case = check_gone_in_time(|case| {
-        kill_process(case.warden(), Signal::STOP).unwrap();
-        steal(&case.fleet, "k", Duration::from_secs(60));
-    });
-    case.running.end().expect(76);
-}
-
-#[test]
 fn term_sent_to_all_at_once_lets_command_end_in_its_own_time() {
     // As a service manager does: every process of the service gets TERM.
     let script = "trap 'echo rotated' USR1; trap 'echo asked; sleep 2; echo done; exit 5' TERM; echo ready; while :; do sleep 0.1; done";
@@ -178,15 +155,6 @@ fn term_sent_to_all_at_once_lets_command_end_in_its_own_time() {
     assert_eq!(lines.last().map(String::as_str), Some("done"), "{lines:?}");
     case.running.end().expect(5);
     case.fleet.assert_no_key("k", SOON);
-}
-
-#[test]
-fn the_masters_are_gone_and_command_is_ended_in_time() {
-    let case = check_gone_in_time(|case| {
-        case.fleet[0].pause();
-        case.fleet[1].pause();
-    });
-    case.running.end().expect(76);
 }
 
 #[test]
@@ -227,16 +195,6 @@ fn stop_in_launcher(fleet: &Fleet, options: &str) -> (Running, Pid) {
         running.end().expect(5);
     }
     panic!("no launcher was stopped in time");
-}
-
-fn children(of: Pid) -> Vec<Pid> {
-    let raw = of.as_raw_nonzero();
-    let listed = std::fs::read_to_string(format!("/proc/{raw}/task/{raw}/children"));
-    let numbers = listed.unwrap_or_default();
-    let numbers = numbers.split_whitespace();
-    numbers
-        .filter_map(|number| Pid::from_raw(number.parse().ok()?))
-        .collect()
 }
 
 fn is_launcher(pid: Pid) -> bool {
