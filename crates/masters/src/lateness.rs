@@ -1,8 +1,6 @@
 //! Measures the host's scheduling latency while tests run.
 //!
-//! A time limit that is loose enough for a busy host catches nothing on an idle one. Tests
-//! therefore allow the guaranteed time, a small margin, and a multiple of the latency measured
-//! here.
+//! Nothing in this workspace uses it, but it is a released item. Its thread runs only once it is called.
 
 use crate::clock::{Stopwatch, pause};
 use std::sync::OnceLock;

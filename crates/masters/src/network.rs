@@ -4,7 +4,6 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use crate::fleet::Fleet;
-use crate::lateness::lateness;
 use crate::log::Request;
 use crate::relay::{Close, Relay, Rule};
 use crate::{MARKER, fail};
@@ -31,8 +30,6 @@ impl Network {
     /// Puts a relay in front of each server.
     #[must_use]
     pub fn around(fleet: Fleet) -> Self {
-        // Start measuring scheduling latency before any test depends on it.
-        lateness();
         let relays = fleet.iter().map(|server| {
             let relay = Relay::to(server.address());
             // `QUORUMLOCK_TEST_DELAY_MS` gives a server a relay of its own; see `Fleet`. Move that
