@@ -285,6 +285,28 @@ fn renewals_of_queue_places_leave_room_for_extensions() {
     assert_eq!(mailbox.take().len(), WATCHDOG_MARK - written);
 }
 
+/// Rule R15. A timer does not count the time that the host was suspended, so it still has its whole
+/// span to run afterwards.
+#[test]
+fn a_suspended_host_learns_of_its_loss_within_250_ms_of_resuming() {
+    let mut fixture = Fixture::new(1);
+    let (claim, mut result) = fixture.acquire("held");
+    fixture.exchange(0, &Value::Okay);
+    let (lock, _) = result.try_recv().unwrap().unwrap();
+    lock.activate();
+
+    // By then the watchdog's timer is the only one.
+    fixture.wait(TTL / 6);
+    let timer = fixture.now.until(fixture.client.poll_timeout(fixture.now));
+    assert!(timer <= Duration::from_millis(250), "{timer:?}");
+    assert!(!claim.is_ended());
+
+    let resumed = fixture.now.plus(TTL);
+    fixture.client.advance(resumed.plus(timer));
+    assert!(claim.is_ended(), "the loss was not announced");
+    assert_eq!(lock.loss(), Some(crate::quorum::Loss::Expired));
+}
+
 #[test]
 fn attempts_are_throttled_while_a_failed_extension_is_retried() {
     let (mut fixture, _lock) = holding();

@@ -1,0 +1,115 @@
+//! How closely the promised deadlines are kept in real time: a loss after a pause, and the end of a
+//! PostgreSQL wait.
+//!
+//! Tests on real servers allow seconds for these, because they must pass on a busy host. Here each
+//! median is compared with its promise. `--check` exits with 1 if a limit is missed.
+
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
+#![expect(clippy::print_stdout, reason = "prints its results")]
+
+#[path = "support/numbers.rs"]
+#[expect(dead_code, reason = "only medians are needed")]
+mod numbers;
+#[path = "support/report.rs"]
+#[expect(dead_code, reason = "a deadline is an upper bound")]
+mod report;
+
+use numbers::median;
+use quorumlock::{any, postgres};
+use quorumlock_masters::{ClientProcess, Fleet, Postgres, Stopwatch, pause, say};
+use report::Report;
+use std::process::ExitCode;
+use std::time::Duration;
+
+const ROUNDS: usize = 9;
+/// How soon after a pause a holder hears of its loss (rule R15).
+const RESUME_LIMIT: Duration = Duration::from_millis(250);
+const TTL: Duration = Duration::from_secs(1);
+const WAIT: Duration = Duration::from_millis(300);
+/// How long after its deadline a PostgreSQL wait still listens for a reply.
+const REPLY_GRACE: Duration = Duration::from_millis(250);
+/// Room for timers and for reading who holds the lock: 30 ms on a wait of 300 ms.
+const TOLERANCE: f64 = 1.1;
+/// Set in the process that holds a lock: the URLs of its servers.
+const HOLDER: &str = "QUORUMLOCK_BENCH_HOLDER";
+
+async fn hold_until_lost(urls: &str) {
+    let locks = any::Locks::connect(urls.split(',')).await.unwrap();
+    let name = format!("paused:{}", std::process::id());
+    let guard = locks.lock(name).ttl(TTL).acquire().await.unwrap();
+    say("held");
+
+    guard.lost().await;
+    say("lost");
+}
+
+/// The time from resuming a holder until it reports its loss, relative to the promise.
+fn loss_after_pause(urls: &str) -> f64 {
+    let round = |_| {
+        let mut holder = ClientProcess::start("holder", &[(HOLDER, urls)]);
+        assert_eq!(holder.line().unwrap(), "held");
+        holder.pause();
+        pause(TTL);
+
+        let watch = Stopwatch::start();
+        holder.resume();
+        assert_eq!(holder.line().unwrap(), "lost");
+        watch.elapsed().div_duration_f64(RESUME_LIMIT)
+    };
+    median(&Vec::from_iter((0..ROUNDS).map(round)))
+}
+
+/// The length of a wait for a held lock. With `falls_silent`, the server stops halfway through it.
+async fn length_of_wait(server: &Postgres, falls_silent: bool) -> Duration {
+    let holders = postgres::Locks::connect(server.url()).await.unwrap();
+    let waiters = postgres::Locks::connect(server.url()).await.unwrap();
+    let guard = holders.lock("busy").acquire().await.unwrap();
+
+    let mut lengths = Vec::new();
+    for _ in 0..ROUNDS {
+        let waiting = waiters.lock("busy").wait(WAIT).acquire();
+        let waiting = tokio::spawn(async move {
+            let watch = Stopwatch::start();
+            assert!(waiting.await.unwrap_err().is_wait_timeout());
+            watch.elapsed().as_secs_f64()
+        });
+
+        if falls_silent {
+            tokio::time::sleep(WAIT / 2).await;
+            server.pause();
+        }
+        lengths.push(waiting.await.unwrap());
+        server.resume();
+    }
+
+    guard.release().await.unwrap();
+    Duration::from_secs_f64(median(&lengths))
+}
+
+fn main() -> ExitCode {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    if let Ok(urls) = std::env::var(HOLDER) {
+        runtime.block_on(hold_until_lost(&urls));
+        return ExitCode::SUCCESS;
+    }
+
+    let fleet = Fleet::start(3);
+    let server = Postgres::start();
+    let mut report = Report::new();
+
+    println!("a loss after a pause, relative to {RESUME_LIMIT:?}");
+    let masters = fleet.urls().join(",");
+    report.at_most("three masters", loss_after_pause(&masters), 1.0);
+    report.at_most("PostgreSQL", loss_after_pause(&server.url()), 1.0);
+
+    println!("a PostgreSQL wait of {WAIT:?}");
+    let length = runtime.block_on(length_of_wait(&server, false));
+    let ratio = length.div_duration_f64(WAIT);
+    report.at_most("its length, relative to that", ratio, TOLERANCE);
+
+    let length = runtime.block_on(length_of_wait(&server, true));
+    let ratio = length.div_duration_f64(WAIT + REPLY_GRACE);
+    let what = format!("on a silent server, relative to {REPLY_GRACE:?} more");
+    report.at_most(&what, ratio, TOLERANCE);
+    report.finish()
+}
