@@ -25,7 +25,7 @@ REPORTS = {
     "tests": TREE / "target/nextest/last-release/junit.xml",
     "python": TREE / "target/pytest.xml",
 }
-REASONS = ("wording", "private detail", "corrected result", "restored behaviour")
+REASONS = ("wording", "private detail", "corrected result", "new feature")
 # The tests, their runner, and what they read. Everything else is the product.
 RELEASED = re.compile(
     r"((crates/\w+/)?tests|docker|docs|examples|\.ci|\.config)/.*|check|[^/]*\.md"

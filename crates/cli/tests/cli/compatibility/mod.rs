@@ -24,12 +24,13 @@ fn commits() -> impl Iterator<Item = &'static str> {
     releases.filter_map(|line| line.split_whitespace().next())
 }
 
-/// A release by its place in `releases.txt`, from 1. That is also the number of its stored format.
+/// A release by its place in `releases.txt`, from 1.
 ///
 /// - 2 adds readers, permits, periods, queues and repair records.
 /// - 3 adds groups, calendar periods and unconfirmed maximum TTLs.
 /// - 4 adds the count of synchronizations, causes, and ACLs for groups.
 /// - 5 adds links, clock floors, repaired periods and forgotten jobs.
+/// - 6 adds no stored record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Release(pub(crate) usize);
 
