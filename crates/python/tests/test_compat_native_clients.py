@@ -150,6 +150,23 @@ def test_strict_mode_does_not_wait_for_an_observer_that_it_does_not_need(site, m
     assert time.monotonic() - began < 8
 
 
+@pytest.mark.parametrize("cause", ["restart", "marker"])
+def test_strict_mode_does_not_wait_for_an_observer_that_would_refuse_too(site, monkeypatch, cause):
+    monkeypatch.setenv("QUORUMLOCK_RESTARTS", "strict")
+    site.mark(seconds_ago=3600)
+    assert site.is_granted()
+
+    monkeypatch.setattr(compat.Lock, "_pause", lambda *_: pytest.fail("blocking=False has waited"))
+    site.native.update(socket_connect_timeout=1)
+    site.proxy.drops_packets = True
+    if cause == "restart":
+        site.restart()
+    else:
+        site.forget()
+        site.mark(seconds_ago=0)
+    assert not site.is_granted()
+
+
 @pytest.mark.parametrize("replicas", [None, 0])
 def test_wait_behind_a_key_without_expiry_is_logged_once(replicas, logged, monkeypatch, caplog):
     def work():

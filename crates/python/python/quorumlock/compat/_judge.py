@@ -10,7 +10,7 @@ Only a proxy is remembered, since some of its keys may look as if there were non
 import contextlib
 import itertools
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from redis.exceptions import NoPermissionError, NoScriptError, ResponseError
 
@@ -34,6 +34,14 @@ _NO_INFO = "INFO is forbidden, or does not identify its process"
 
 class _UnreadableError(Exception):
     """Says what the server hides from the redis-py client too."""
+
+
+class _Relayed(NamedTuple):
+    """A judgement that was made through the redis-py client."""
+
+    clearance: Clearance
+    # Whether it refuses only because strict mode lacks the observer's judgement.
+    needs_observer: bool
 
 
 class Judge:
@@ -70,8 +78,9 @@ class Judge:
             return None
 
         seen = sighting.replace(_script.HIDDEN, process, 1).split(" ", 3)
-        generation = server.generation
+        generation, began = server.generation, _clock.monotonic()
         observed, fault = await self._observe(server, *seen)
+        waited = _clock.monotonic() - began
         if observed and not fault and observed.quarantine() is not None:
             return server.handle_clearance(sighting, process, observed, None)
         if fault and server.never_trusted(fault.text):
@@ -87,25 +96,29 @@ class Judge:
 
         # Strict mode may refuse just because the observer is silent, so be as patient as redis-py.
         is_stalled = fault is not None and fault.kind in _SILENCES and not server.is_relayed
-        if is_stalled and server.mode == "strict" and relayed.quarantine():
-            if observed := await self._outwait_stall(server, seen):
+        if is_stalled and relayed.needs_observer:
+            if observed := await self._outwait_stall(server, seen, waited):
                 return server.handle_clearance(sighting, process, observed, None)
         if generation != server.generation:
             return None
 
-        verdict = server.handle_clearance(sighting, process, relayed, fault)
+        verdict = server.handle_clearance(sighting, process, relayed.clearance, fault)
         # Only now, when the server has its marker: a new observer could treat an empty one as new.
         if fault and fault.kind in _NEED_NEW_CLIENT and server.may_reconnect("observer", seen[0]):
             server.replace_observer()
             return None
         return verdict
 
-    async def _outwait_stall(self, server: Server, seen: list[str]) -> Clearance | None:
+    async def _outwait_stall(
+        self, server: Server, seen: list[str], waited: float
+    ) -> Clearance | None:
         """Returns the observer's judgement, if it recovers within the client's timeout.
 
-        The relay has outlasted any stall of the server itself, so the time counts from now.
+        The observer has had `waited` seconds of that already. The relay's time does not count,
+        since it has outlasted any stall of the server itself.
         """
-        deadline = _clock.monotonic() + _mirror.timeout_of(self.redis) + _RECONNECT_SECONDS
+        left = max(0, _mirror.timeout_of(self.redis) - waited)
+        deadline = _clock.monotonic() + left + _RECONNECT_SECONDS
         while _clock.monotonic() < deadline:
             observed, fault = await self._observe(server, *seen)
             if not fault:
@@ -136,7 +149,7 @@ class Judge:
             return clearance, Fault(place, f"it has reached {place} than the redis-py client")
         return clearance, Fault(kind, clearance.fault() or "") if kind else None
 
-    async def _relay(self, server: Server, process: list[str], marker: str) -> Clearance | None:
+    async def _relay(self, server: Server, process: list[str], marker: str) -> _Relayed | None:
         """Returns `None` if this process or this marker is gone, or if it finds a proxy."""
         earlier, began = server.history.clearance, _clock.monotonic()
         if not process[0]:
@@ -156,17 +169,25 @@ class Judge:
             raise _UnreadableError(_text(stored))
         replies = [_unparse(info), *map(_text, stored)]
 
-        def judge(*, may_write: bool) -> tuple[Clearance, list[list[str]]]:
+        def judge(mode: str, *, may_write: bool) -> tuple[Clearance, list[list[str]]]:
+            policy = mode, *server.policy[1:]
             age = timedelta(seconds=max(0, _clock.monotonic() - began))
             try:
-                return Clearance.from_replies(server.policy, replies, age, may_write, earlier)
+                return Clearance.from_replies(policy, replies, age, may_write, earlier)
             except ValueError:
                 raise _UnreadableError(_NO_INFO) from None
 
-        clearance, records = judge(may_write=True)
+        clearance, records = judge(server.mode, may_write=True)
         if records and (reply := await self._call_relay(marker, *itertools.chain(*records))) != 1:
-            return judge(may_write=False)[0] if reply else None
-        return clearance
+            if not reply:
+                return None
+            clearance, _ = judge(server.mode, may_write=False)
+
+        if server.mode != "strict" or not clearance.quarantine():
+            return _Relayed(clearance, needs_observer=False)
+        # If the records alone call for a quarantine, the observer would refuse too.
+        by_records, _ = judge("watchful", may_write=True)
+        return _Relayed(clearance, needs_observer=not by_records.quarantine())
 
     async def _is_proxy(self) -> bool:
         """Whether INFO disagrees with scripts that surround it on one connection.
