@@ -55,8 +55,12 @@ impl HoldTrace {
         }
     }
 
-    /// An extension finished, leaving `validity`.
+    /// An extension finished, leaving `validity`. One that the release has overtaken is not reported.
     pub(crate) fn extended(&self, outcome: ExtendOutcome, by: By, validity: Duration) {
+        if self.phase.load(Relaxed) == ENDED {
+            return;
+        }
+
         let level = match outcome {
             ExtendOutcome::Extended { .. } | ExtendOutcome::NotOurs { .. } => Level::Debug,
             ExtendOutcome::Unsure => Level::Warning,

@@ -147,3 +147,28 @@ async fn fences_that_may_repeat_are_counted_and_warned_of() {
     let warned = |event: &LoggedEvent| event.message.contains("may repeat");
     assert!(watch.captured.on("a").iter().any(warned));
 }
+
+/// The release withdraws the extension's requests, which says nothing about the masters.
+#[cfg(feature = "testing")]
+#[tokio::test(start_paused = true)]
+async fn an_extension_that_a_release_overtakes_reports_nothing() {
+    let watch = watch().await;
+    let masters = Redlock::builder().in_memory_paused(3).await.unwrap();
+    let guard = masters.lock("brief").ttl(secs(3)).acquire().await.unwrap();
+
+    // The extension is due after a second, and times out 300 ms later.
+    (0..3).for_each(|master| masters.hang(master));
+    tokio::time::sleep(ms(1_100)).await;
+    drop(guard);
+    tokio::time::sleep(ms(300)).await;
+    (0..3).for_each(|master| masters.recover(master));
+    flush_events(&masters).await;
+
+    let events = watch.captured.on("brief");
+    assert!(events.iter().any(|event| event.message == "hold ended"));
+    let is_extension = |event: &LoggedEvent| event.message.contains("extended");
+    assert!(!events.iter().any(is_extension), "{events:#?}");
+    let series = watch.metrics.series();
+    let is_counted = |name: &String| name.starts_with("quorumlock_extensions_total");
+    assert!(!series.iter().any(is_counted), "{series:#?}");
+}

@@ -234,6 +234,9 @@ impl LockState {
     }
 
     pub(in crate::engine) fn handle_extension(&self, outcome: ExtendOutcome, by: By) {
+        // Ending the claim withdraws the round's requests, so its outcome says nothing of the masters.
+        let was_withdrawn = self.claim.is_ended();
+
         // The clock is read under the mutex, so that a lock that a getter saw expire stays lost.
         let validity = self.update(|hold| {
             let now = clock::now();
@@ -243,7 +246,10 @@ impl LockState {
             }
             now.until(hold.valid_until())
         });
-        self.trace.extended(outcome, by, validity);
+
+        if !was_withdrawn {
+            self.trace.extended(outcome, by, validity);
+        }
         self.changed.notify_waiters();
     }
 
