@@ -16,7 +16,8 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The delay of the first early extension, which gives a contender time to roll back. It doubles.
 const EARLY_EXTENSION_DELAY: Duration = Duration::from_millis(5);
-/// Early extensions per hold. A key that outlasts them all (five seconds) was abandoned.
+/// Early extensions in a row for a contender's key. One that outlasts them all (five seconds) was
+/// abandoned.
 const MAX_EARLY_EXTENSIONS: u8 = 10;
 
 /// What a holder does next.
@@ -48,7 +49,7 @@ pub struct Hold {
     max_hold_at: Option<Moment>,
     /// Extensions in flight.
     in_flight: u32,
-    /// How many extensions were brought forward.
+    /// How many extensions were brought forward since the last one that met no contender.
     early_extensions: u8,
     lost: Option<Loss>,
     loss_reported: bool,
@@ -132,6 +133,24 @@ impl Hold {
             self.extend_at = Some(soon);
             self.early_extensions += 1;
         }
+    }
+
+    /// An extension has met no contender, so the next contender gets all early extensions again.
+    #[cfg(feature = "client")]
+    pub(crate) fn handle_uncontested(&mut self) {
+        self.early_extensions = 0;
+    }
+
+    /// Makes the watchdog's next extension due now. Returns `false` if there will be none, or if one
+    /// is due or in flight already.
+    #[cfg(feature = "client")]
+    pub(crate) fn extend_now(&mut self, now: Moment) -> bool {
+        let is_waiting = self.in_flight == 0 && self.extend_at.is_some_and(|due| now < due);
+        let is_early = is_waiting && self.is_held(now) && self.may_extend(now);
+        if is_early {
+            self.extend_at = Some(now);
+        }
+        is_early
     }
 
     /// Whether the maximum hold time still allows an extension.

@@ -38,6 +38,8 @@ mod acquire;
 mod admission;
 mod aliases;
 mod attempt;
+#[cfg(feature = "client")]
+mod catch_up;
 mod cleanup;
 mod extend;
 mod fence;
@@ -124,6 +126,8 @@ pub use self::{
 
 #[cfg(feature = "client")]
 pub(crate) use admission::{ErasureEvidence, GroupEvidence, Judgement, Process, TtlEvidence};
+#[cfg(feature = "client")]
+pub(crate) use catch_up::CatchUp;
 #[cfg(feature = "client")]
 pub(crate) use fence::jump::{clock_floor, has_clock_gone_back, is_ahead_of_clock};
 #[cfg(feature = "client")]

@@ -369,6 +369,11 @@ impl Run {
         if self.can_recreate_soon() {
             cx.watchdog.request_recreation(lock, now);
         }
+        for (master, _) in &self.faults {
+            if let Some(catch_up) = cx.watchdog.catch_up_of(*master) {
+                catch_up.handle_missed_grant(self.request.lease.ttl(), now);
+            }
+        }
         let Some(round) = self.attempt.fencing() else {
             return (self.requests.unanswered > 0).then_some(Moment::MAX);
         };

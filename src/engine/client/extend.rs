@@ -8,7 +8,7 @@ use crate::answer::{Answer, answers};
 use crate::engine::shared::Extend;
 use crate::master::commands::parse::Acquired;
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{ExtendOutcome, ExtendRound, Extension, Moment};
+use crate::quorum::{ExtendOutcome, ExtendRound, Extension, Hold, Moment};
 use crate::telemetry::By;
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ pub(super) struct Run {
     unadmitted: Vec<(usize, Fault)>,
     /// Another client's key is in the way on some master.
     contested: bool,
+    /// An early extension has been requested for that reason.
+    was_contested: bool,
     /// The outcome has been applied to the lock.
     reported: bool,
     timed_out: bool,
@@ -30,6 +32,7 @@ impl Run {
     pub(super) fn begin(id: Id, extend: Extend, cx: &mut Context, now: Moment) -> Self {
         let (claim, ttl_ms) = (&extend.lock.claim, extend.lease.ttl_ms());
         claim.record_ttl(ttl_ms);
+        claim.current.take();
         let mut requests = Requests::new(id, cx.quorum_config.timeout_for(extend.lease.ttl()));
         let mut unadmitted = Vec::new();
         for master in 0..cx.quorum_config.masters {
@@ -56,6 +59,7 @@ impl Run {
             faults: Vec::new(),
             unadmitted,
             contested: false,
+            was_contested: false,
             reported: false,
             timed_out: false,
         }
@@ -75,7 +79,8 @@ impl Run {
         self.record_answers(now);
         let caller = self.extend.caller.take();
         let by = caller.as_ref().map_or(By::Watchdog, |_| By::Hand);
-        if by == By::Watchdog && outcome == ExtendOutcome::Unsure {
+        let is_retried = by == By::Watchdog && !self.extend.lock.claim.is_ended();
+        if is_retried && outcome == ExtendOutcome::Unsure {
             // Our own load may be the cause. This outlasts the retry, which is due in a twentieth.
             let retried = now
                 .plus(self.extend.lease.ttl() / 10)
@@ -106,7 +111,27 @@ impl Run {
                 .send(&mut cx.links[master], command, Replay::Never);
         }
         if std::mem::take(&mut self.contested) && self.is_extended() {
+            self.was_contested = true;
             cx.watchdog.request_recreation(lock, now);
+        }
+    }
+
+    /// After the last reply or the timeout, notes the masters that a successful round has missed.
+    fn finish(&self, cx: &mut Context, now: Moment) {
+        let lock = &self.extend.lock;
+        if !self.is_extended() || lock.claim.is_ended() {
+            return;
+        }
+
+        if !self.was_contested {
+            lock.update(Hold::handle_uncontested);
+        }
+
+        let current = lock.claim.current.get();
+        for master in (0..cx.quorum_config.masters).filter(|master| !current.contains(*master)) {
+            if let Some(catch_up) = cx.watchdog.catch_up_of(master) {
+                catch_up.handle_missed_extension(self.extend.lease.ttl(), now);
+            }
         }
     }
 
@@ -151,6 +176,11 @@ impl Operation for Run {
         if matches!(&reply, Reply::Extended(Err(fault)) if fault.kind() == FaultKind::NotAdmitted) {
             cx.events.push_back(Event::Recheck(master));
         }
+        if self.extend.lock.claim.current.get().contains(master)
+            && let Some(catch_up) = cx.watchdog.catch_up_of(master)
+        {
+            catch_up.handle_answered();
+        }
         match reply {
             Reply::Extended(answer) => self.handle_answer(master, answer, now),
             Reply::Acquired(Ok(Acquired::Denied { .. })) => self.contested = true,
@@ -173,6 +203,11 @@ impl Operation for Run {
             }
             self.recreate(cx, now);
         }
-        (self.requests.unanswered > 0 && !self.timed_out).then(|| self.round.deadline())
+
+        if self.requests.unanswered > 0 && !self.timed_out {
+            return Some(self.round.deadline());
+        }
+        self.finish(cx, now);
+        None
     }
 }

@@ -627,6 +627,12 @@ impl Link {
             }
             _ => {}
         }
+        if let Reply::Acquired(Ok(_))
+        | Reply::Extended(Ok(Extension::Extended | Extension::Foreign)) = reply
+            && let Some(claim) = request.claim()
+        {
+            claim.current.insert(self.index);
+        }
         if let ReplyTo::Operation(id) = request.reply_to {
             self.replies.push_back((id, reply));
         }

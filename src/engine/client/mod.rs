@@ -104,7 +104,7 @@ impl Client {
                 locks,
                 quorum_config: settings.quorum_config,
                 links: Links::new(settings, advisory, telemetry, now),
-                watchdog: Watchdog::default(),
+                watchdog: Watchdog::new(settings.quorum_config.masters),
                 throttled_until: Moment::ZERO,
                 rtt: RttEstimator::default(),
                 stale_records: VecDeque::new(),
@@ -234,7 +234,7 @@ impl Client {
     /// A new socket to `master` has completed its handshake.
     pub(super) fn handle_connected(&mut self, master: usize, now: Moment) {
         self.cx.links[master].set_status(Status::Up, now);
-        self.cx.watchdog.recreate_on(master, now);
+        self.cx.watchdog.handle_connected(master, now);
     }
 
     /// Loses every lock, and fails every operation, since their state cannot be trusted any more.
@@ -260,6 +260,7 @@ impl Client {
             self.begin(Work::Extend(extend), now);
         }
         self.gate.limit = self.cx.high_water_mark(now);
+        self.catch_up(now);
         while let Some(work) = self.gate.poll(&self.cx.links, now) {
             self.begin(work, now);
         }
@@ -302,6 +303,21 @@ impl Client {
             .min(self.operations.poll_timeout())
             .min(self.cx.watchdog.poll_timeout(now))
             .min(self.cx.links.poll_timeout())
+    }
+
+    /// Extends locks early for the masters that have missed their keys, as far as there is room.
+    fn catch_up(&mut self, now: Moment) {
+        let cx = &mut self.cx;
+        let has_room = |link: &Link| link.is_responsive() && link.backlog() < self.gate.limit;
+        let ready = cx.links.matching(has_room);
+
+        // Only a successful extension recreates a key, so it takes a quorum to help.
+        if cx.watchdog.next_due() <= now || ready.len() < cx.quorum_config.quorum() {
+            return;
+        }
+        for master in ready.iter() {
+            cx.watchdog.catch_up(master, now);
+        }
     }
 
     fn enter(&mut self, deadline: Moment, work: Work, now: Moment) {

@@ -19,6 +19,9 @@ pub(crate) struct Claim {
     pub(in crate::engine) written: AtomicMembers,
     /// Masters that confirmed having the keys.
     pub(in crate::engine) granted: AtomicMembers,
+    /// Masters that have shown these keys, or another client's in their place, on their current
+    /// socket and since the latest extension began. Any other master may lack them.
+    pub(in crate::engine) current: AtomicMembers,
     /// Masters for which a delete was queued.
     pub(in crate::engine) deleting: AtomicMembers,
     /// Masters that confirmed deleting the keys. A repeated release finds nothing there.
@@ -84,6 +87,7 @@ impl Claim {
             primitive,
             written: AtomicMembers::default(),
             granted: AtomicMembers::default(),
+            current: AtomicMembers::default(),
             deleting: AtomicMembers::default(),
             deleted: AtomicMembers::default(),
             detached: AtomicBool::new(false),
@@ -132,6 +136,12 @@ impl AtomicMembers {
     pub(in crate::engine) fn insert(&self, master: usize) {
         let mut members = self.get();
         members.insert(master);
+        self.0.store(members.to_bits(), Relaxed);
+    }
+
+    pub(in crate::engine) fn remove(&self, master: usize) {
+        let mut members = self.get();
+        members.remove(master);
         self.0.store(members.to_bits(), Relaxed);
     }
 

@@ -42,7 +42,9 @@ async fn check(flavour: Flavour) {
     release(&guard).await;
     fleet.assert_no_key("a", SHORTLY);
 
-    let guard = redlock.lock("a").try_acquire().await.unwrap();
+    // The watchdog would give the key back before the manual extension does.
+    let lock = redlock.lock("a").without_watchdog();
+    let guard = lock.try_acquire().await.unwrap();
     assert!(eventually(SHORTLY, || fleet.holders("a") == [0, 1, 2]));
     restart(&redlock, &fleet[0]).await;
     assert_eq!(fleet.holders("a"), [1, 2]);

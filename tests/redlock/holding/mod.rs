@@ -14,6 +14,7 @@ mod race;
 mod recreate;
 mod rejected;
 mod release;
+mod returning;
 mod rollback;
 mod stolen;
 mod support;
