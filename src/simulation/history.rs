@@ -100,6 +100,8 @@ pub(super) struct Open {
     /// When each master of its list was last seen with its keys, or else when it began, plus the
     /// time for which rivals have had them there since.
     pub(super) seen: Vec<Millis>,
+    /// When a rival's key was last seen in the place of its own.
+    pub(super) contested: Option<Millis>,
     /// The masters that its validity may rest on.
     pub(super) backers: BTreeSet<usize>,
 }

@@ -1,5 +1,6 @@
 //! Shrunk plans of faults that the search has found. Each runs under several seeds.
 
+use super::checks::HEALTHY_GAP;
 use super::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job, Job::*, Kind::*, Link, Millis, Plan,
     Procedure::*, Threads, Usage::*,
@@ -269,4 +270,37 @@ fn a_paused_process_loses_its_lock_to_a_rival() {
     assert!(report.violations.is_empty(), "{:?}", report.violations);
     let next = &report.history.holds[1];
     assert!(next.request.client == 1 && next.from < 5_000, "{next:?}");
+}
+
+/// The first master lacks the key when it returns, and the second is cut off for longer than a TTL
+/// soon afterwards. The times of the return cover the interval between two extensions.
+#[test]
+fn a_holder_survives_minority_faults_in_turn() {
+    let away = [
+        Cut(Link(None, Some(0)), Both),
+        Restart(0, Empty),
+        Restart(0, Kept),
+        Hang(0),
+        Reject(0, "LOADING"),
+    ];
+    for kind in away {
+        for returned in [3_500, 3_720, 3_940] {
+            let faults = vec![
+                Fault(kind, 1_000, returned),
+                cut(None, 1, returned + HEALTHY_GAP, FOREVER),
+            ];
+            let plan = Plan {
+                duration: 7_000,
+                ..plan(vec![client(Exclusive, FOREVER, 1)], faults)
+            };
+
+            let report = world::run(&plan, false);
+            let violations = report.violations;
+            assert!(
+                violations.is_empty(),
+                "{kind:?}, {returned}: {violations:?}"
+            );
+            assert_eq!(report.history.holds.len(), 1, "{kind:?}, {returned}");
+        }
+    }
 }

@@ -9,6 +9,7 @@ use super::super::time::{now, sleep, span};
 use super::super::world::World;
 use super::Check;
 use super::fences::check_fences;
+use super::turns::had_only_minority_faults;
 use crate::lock::Held;
 use crate::quorum::{Readers, quorum_of};
 use std::collections::BTreeSet;
@@ -52,6 +53,7 @@ pub(in crate::simulation) fn begin_hold(
         held: held.clone(),
         backers,
         seen: vec![now(); request.list.len()],
+        contested: None,
     };
     history.open.insert(history.holds.len(), open);
     history.holds.push(Hold {
@@ -73,10 +75,10 @@ pub(in crate::simulation) fn begin_hold(
 pub(in crate::simulation) fn end_hold(world: &World<'_>, index: usize) {
     let history = &mut *world.history.borrow_mut();
     history.end_validity(index);
-    let (held, hold) = (
-        history.open.remove(&index).unwrap().held,
-        &history.holds[index],
-    );
+    let Open {
+        held, contested, ..
+    } = history.open.remove(&index).unwrap();
+    let hold = &history.holds[index];
     let (request, health) = (
         &hold.request,
         Health::recently(world.plan, history, 2 * TTL),
@@ -95,6 +97,9 @@ pub(in crate::simulation) fn end_hold(world: &World<'_>, index: usize) {
         || request.list.iter().filter(could_extend).count() >= quorum_of(request.list.len())
     {
         history.fail(Check::Lease, format!("{request:?}: {loss:?}"));
+    } else if had_only_minority_faults(world.plan, history, hold, contested) {
+        let detail = format!("{request:?}, with a minority away at a time: {loss:?}");
+        history.fail(Check::Lease, detail);
     } else if health.was_paused(request.client) {
         history.count("a holder that was paused past its validity");
     }
@@ -308,11 +313,17 @@ fn check_backing(world: &World<'_>, history: &mut History, request: &Request, he
 fn check_recreation(world: &World<'_>, history: &mut History, index: usize) {
     let request = history.holds[index].request.clone();
     for (place, master) in request.list.iter().enumerate() {
-        let Open { held, seen, .. } = history.open.get_mut(&index).unwrap();
+        let Open {
+            held,
+            seen,
+            contested,
+            ..
+        } = history.open.get_mut(&index).unwrap();
         if has_keys(world, *master, held, Duration::ZERO) {
             seen[place] = now();
         } else if is_taken(world, *master, &request, held) {
             seen[place] += super::INSPECT_EVERY;
+            *contested = Some(now());
         }
         if seen[place] + RECREATE_LIMIT > now() {
             continue;

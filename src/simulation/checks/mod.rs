@@ -9,6 +9,7 @@ mod liveness;
 mod reports;
 mod situations;
 mod status;
+mod turns;
 
 pub(super) use cleanup::judge_close;
 pub(super) use holds::{
@@ -19,6 +20,7 @@ pub(super) use liveness::{is_operator_blocked, judge_waiters_after_close};
 pub(super) use reports::{Releasing, judge_extension, judge_record, judge_status};
 pub(super) use situations::{count_situations, required_situations};
 pub(super) use status::{run_status_commands, watch_status};
+pub(super) use turns::HEALTHY_GAP;
 
 use super::history::History;
 use super::plan::{Millis, Plan};
@@ -48,6 +50,7 @@ pub(super) enum Check {
     /// On a steady network, that takes a few round trips on average, and nobody is passed over.
     Latency,
     /// A holder keeps its lock while it reaches a quorum that has it, and spreads it to the others.
+    /// So it survives faults that strike one minority after another.
     Lease,
     /// No call outlasts its wait, and no hold its maximum time.
     Deadline,

@@ -1,0 +1,103 @@
+//! Decides whether a holder's faults struck only a minority at a time, so that it must keep its lock.
+//!
+//! A master counts as away from the start of a fault until the holder has had time to give it the
+//! key again.
+
+use super::super::health::Health;
+use super::super::history::{History, Hold, Outage, Request};
+use super::super::plan::{FOREVER, Fault, Kind, Millis, Plan, TTL, Usage};
+use super::super::time::now;
+use crate::quorum::quorum_of;
+
+/// The time in which a master that returns gets the key: the longest pause before a reconnect, and
+/// some round trips. It is well below the third of a TTL between two regular extensions.
+pub(in crate::simulation) const HEALTHY_GAP: Millis = 400;
+/// The same for a fault whose end the holder cannot see, and which only a regular extension mends.
+const UNSEEN_GAP: Millis = 2 * TTL;
+
+/// Whether a quorum was never away at once in the time that can explain a loss now. `contested` is
+/// when a rival's key was last seen on one of the masters.
+pub(super) fn had_only_minority_faults(
+    plan: &Plan,
+    history: &History,
+    hold: &Hold,
+    contested: Option<Millis>,
+) -> bool {
+    let request = &hold.request;
+    let since = now().saturating_sub(2 * TTL);
+
+    // Only the watchdog extends early, and nobody may overwrite a rival's key.
+    let is_watched = plan.clients[request.client].usage != Usage::Manual;
+    if !is_watched || contested.is_some_and(|seen| seen >= since) {
+        return false;
+    }
+
+    // A grant proves only a bare quorum, so a new lock needs the same gap to reach the others.
+    let settled = hold.from + HEALTHY_GAP;
+    let absences = Vec::from_iter(
+        (request.list.iter()).map(|master| absences(plan, history, request, *master)),
+    );
+    let is_early = |(from, until): &(Millis, Millis)| {
+        *until > since && (hold.from.saturating_sub(HEALTHY_GAP)..settled).contains(from)
+    };
+    if absences.iter().flatten().any(is_early) {
+        return false;
+    }
+
+    // The number of masters that are away only rises when an absence begins.
+    let away_at = |moment: Millis| {
+        let covers = |(from, until): &(Millis, Millis)| (*from..*until).contains(&moment);
+        let away = absences.iter().filter(|spans| spans.iter().any(covers));
+        away.count()
+    };
+    let beginnings = absences.iter().flatten().map(|(from, _)| since.max(*from));
+    let most = beginnings.filter(|from| *from <= now()).map(away_at).max();
+    request.list.len() - most.unwrap_or(0) >= quorum_of(request.list.len())
+}
+
+/// The intervals in which `master` was away for the holder.
+fn absences(
+    plan: &Plan,
+    history: &History,
+    request: &Request,
+    master: usize,
+) -> Vec<(Millis, Millis)> {
+    // A group's extension counts only after its quarantine, and depends on its other nodes.
+    if master == 0 && plan.group.is_some() {
+        let health = Health::recently(plan, history, 2 * TTL + UNSEEN_GAP);
+        return match health.is_link_healthy(request.client, master) {
+            true => Vec::new(),
+            false => vec![(0, FOREVER)],
+        };
+    }
+
+    let of_fault = |Fault(kind, from, until): &Fault| {
+        let gap = match *kind {
+            Kind::Cut(link, _) | Kind::Reset(link) if link.covers(request.client, master) => {
+                HEALTHY_GAP
+            }
+            Kind::Reject(other, _) if other == master => HEALTHY_GAP,
+            Kind::Delay(link, _) | Kind::Silence(link) if link.covers(request.client, master) => {
+                UNSEEN_GAP
+            }
+            Kind::Pause(client, _) | Kind::Death(client) if client == request.client => UNSEEN_GAP,
+            Kind::ForceRelease => UNSEEN_GAP,
+            _ => return None,
+        };
+        Some((*from, until.saturating_add(gap)))
+    };
+
+    // A flush or a jump of the clock takes keys, but leaves the connection open.
+    let of_outage = |outage: &Outage| {
+        let gap = match outage.is_down {
+            true => HEALTHY_GAP,
+            false => UNSEEN_GAP,
+        };
+        (outage.master == master).then(|| (outage.from, outage.until.saturating_add(gap)))
+    };
+
+    let faults = history.faults.iter().filter_map(of_fault);
+    faults
+        .chain(history.outages.iter().filter_map(of_outage))
+        .collect()
+}
