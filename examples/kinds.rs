@@ -10,13 +10,14 @@ use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-async fn backup(_held: Held) -> Result<usize, Box<dyn Error>> {
+async fn backup(_held: Held) -> std::io::Result<usize> {
     Ok(12)
 }
 
 async fn once_a_day(redlock: &Redlock) -> Result<(), Box<dyn Error>> {
     let today = Period::current(DAY, Duration::ZERO)?;
-    match redlock.lock("nightly").run_once(today, backup).await? {
+    let lock = redlock.lock("nightly");
+    match lock.while_held_once(today, backup).await?? {
         Some(run) => println!("saved {} files", run.output),
         None => println!("already done today"),
     }

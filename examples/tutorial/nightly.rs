@@ -8,12 +8,13 @@ use std::time::Duration;
 pub(crate) async fn nightly(redlock: &Redlock) -> Result<bool, Box<dyn Error>> {
     let from_three = Schedule::daily().offset(Duration::from_secs(3 * 3_600));
     let night = from_three.time_zone("Europe/London").current()?;
-    let run = redlock.lock("cron:report").run_once(night, report).await?;
+    let lock = redlock.lock("cron:report");
+    let run = lock.while_held_once(night, report).await??; // the lock's error, then the work's
     Ok(run.is_some())
 }
 
 /// The work itself.
-async fn report(_held: Held) -> Result<(), Box<dyn Error>> {
+async fn report(_held: Held) -> std::io::Result<()> {
     tokio::task::yield_now().await;
     Ok(())
 }

@@ -161,6 +161,32 @@ impl Lock {
         }
     }
 
+    /// As [`while_held`](Self::while_held), but skips work that was completed in this `period`.
+    ///
+    /// # Errors
+    /// As [`Lock::while_held_once`](crate::Lock::while_held_once). On PostgreSQL it fails as bad input.
+    ///
+    /// # Cancel safety
+    /// As [`while_held`](Self::while_held).
+    pub async fn while_held_once<F, Fut, T, E>(
+        self,
+        period: Period,
+        work: F,
+    ) -> Result<Result<Option<PeriodRun<T>>, E>, Error>
+    where
+        F: FnOnce(Held) -> Fut,
+        Fut: Future<Output = Result<T, E>>,
+    {
+        match self {
+            Self::Redlock(lock) => {
+                lock.while_held_once(period, |held| work(Held::Redlock(held)))
+                    .await
+            }
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => Err(super::no_periods()),
+        }
+    }
+
     /// As [`try_run`](Self::try_run), but skips work that was completed in this `period`.
     ///
     /// # Errors

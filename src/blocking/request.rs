@@ -132,6 +132,27 @@ impl Lock {
         RunError::flatten(self.lock.resources().clone(), self.run(work))
     }
 
+    /// As [`while_held`](Self::while_held), once per period; see
+    /// [`Lock::while_held_once`](crate::Lock::while_held_once).
+    ///
+    /// # Errors
+    /// The same as for the async method.
+    pub fn while_held_once<F, T, E>(
+        self,
+        period: Period,
+        work: F,
+    ) -> Result<Result<Option<PeriodRun<T>>, E>, Error>
+    where
+        F: FnOnce(&Held) -> Result<T, E>,
+    {
+        let Job::Due { guard, may_repeat } = self.acquire_if_due(period)? else {
+            return Ok(Ok(None));
+        };
+
+        let result = run_while_held(&guard, work).map_err(|error| guard.explain(error))?;
+        wait(guard.guard.finish_job(period, may_repeat, result))
+    }
+
     /// As [`try_run`](Self::try_run), once per period; see [`Lock::run_once`](crate::Lock::run_once).
     ///
     /// # Errors

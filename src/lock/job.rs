@@ -51,7 +51,7 @@ impl<G> Job<G> {
     }
 }
 
-/// A run of a periodic job; returned by [`Lock::run_once`].
+/// A run of a periodic job; returned by [`Lock::while_held_once`] and [`Lock::run_once`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct PeriodRun<T> {
@@ -66,8 +66,8 @@ pub struct PeriodRun<T> {
 
 /// # Once per period
 impl Lock {
-    /// As [`try_run`](Self::try_run), but returns `None` without running the work if this `period`
-    /// or a later one is recorded.
+    /// As [`while_held`](Self::while_held), but returns `None` without running the work if this
+    /// `period` or a later one is recorded. Work that returns `Ok` records its period.
     ///
     /// Only the last period is stored, so `None` does not prove that an earlier one ran: once this
     /// hour's job has succeeded, a retry of last hour's failed job is skipped too. To catch up on
@@ -77,24 +77,52 @@ impl Lock {
     /// [at most once](Period::at_most_once). Each resource leaves one permanent record on each master.
     ///
     /// # Errors
-    /// As [`try_run`](Self::try_run). [`RunError::NotAcquired`] also carries the errors of
-    /// [`Guard::begin_period`].
+    /// The outer error is the lock's, as in [`while_held`](Self::while_held) and
+    /// [`Guard::begin_period`]. The inner one is the work's, and may be of any type.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work and releases in the background, like a failure.
     ///
     /// # Examples
     /// ```no_run
-    /// # async fn backup() -> Result<(), Box<dyn std::error::Error>> { Ok(()) }
-    /// # async fn example(redlock: quorumlock::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn backup() -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
     /// use std::time::Duration;
     /// let today = quorumlock::Period::current(Duration::from_secs(86_400), Duration::ZERO)?;
-    /// if redlock.lock("nightly").run_once(today, |_held| backup()).await?.is_none() {
+    /// let run = redlock.lock("nightly").while_held_once(today, |_held| backup()).await??;
+    /// if run.is_none() {
     ///     println!("already done today");
     /// }
     /// # Ok(())
     /// # }
     /// ```
+    pub async fn while_held_once<F, Fut, T, E>(
+        self,
+        period: Period,
+        work: F,
+    ) -> Result<Result<Option<PeriodRun<T>>, E>, Error>
+    where
+        F: FnOnce(Held) -> Fut,
+        Fut: Future<Output = Result<T, E>>,
+    {
+        let Job::Due { guard, may_repeat } = self.acquire_if_due(period).await? else {
+            return Ok(Ok(None));
+        };
+
+        let outcome = run_while_held(&guard, || work(guard.held())).await;
+        let result = outcome.map_err(|error| guard.view.explain(error))?;
+        guard.finish_job(period, may_repeat, result).await
+    }
+
+    /// As [`while_held_once`](Self::while_held_once), but converts the lock's error to the work's
+    /// error type, as [`try_run`](Self::try_run) does.
+    ///
+    /// # Errors
+    /// As [`try_run`](Self::try_run). [`RunError::NotAcquired`] also carries the errors of
+    /// [`Guard::begin_period`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the work and releases in the background, like a failure.
     pub async fn run_once<F, Fut, T, E>(
         self,
         period: Period,
@@ -120,8 +148,8 @@ impl Lock {
             .map(Some)
     }
 
-    /// Acquires the lock and checks `period`: the first half of [`run_once`](Self::run_once), for
-    /// work that does not fit a closure.
+    /// Acquires the lock and checks `period`: the first half of
+    /// [`while_held_once`](Self::while_held_once), for work that does not fit a closure.
     ///
     /// A recorded period is [done](Job::Done) even if the wait ends with another client holding the
     /// lock, since that client is probably just checking too.
@@ -265,6 +293,29 @@ impl Guard {
         }
         let consequence = "the period was not recorded, so the job may run again";
         Err(self.period_error(results, consequence))
+    }
+
+    /// Records the period if the work's `result` is a success, and releases in any case.
+    pub(crate) async fn finish_job<T, E>(
+        &self,
+        period: Period,
+        may_repeat: bool,
+        result: Result<T, E>,
+    ) -> Result<Result<Option<PeriodRun<T>>, E>, Error> {
+        let record_error = match result.is_ok() {
+            true => self.complete_period(period).await.err(),
+            false => None,
+        };
+
+        let released = self.release().await;
+        let result = RunError::judge(released, result).map_err(|error| self.view.explain(error))?;
+        Ok(result.map(|output| {
+            Some(PeriodRun {
+                output,
+                may_repeat,
+                record_error,
+            })
+        }))
     }
 
     /// Records the period of work that has succeeded, and releases.

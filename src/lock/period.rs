@@ -2,23 +2,31 @@
 
 use crate::error::Error;
 use crate::master::commands::holder::MAX_DATE_MS;
-use crate::quorum::{PeriodStart, period_start};
+use crate::quorum::{PeriodStart, ServerTime, next_period_start, period_start};
 use crate::sys::clock;
 #[cfg(doc)]
 use crate::{ErrorKind, Guard, Lock};
 use std::time::{Duration, SystemTime};
 
-/// One period of a recurring job, such as today; see [`Lock::run_once`].
+/// One period of a recurring job, such as today; see [`Lock::while_held_once`].
 ///
 /// Periods are counted in UTC from Thursday, 1 January 1970, plus an offset. A job that starts up to
 /// 30 s early, or a quarter of the period if that is less, belongs to the next period. Hosts that are
 /// started at a boundary therefore agree even if their clocks differ.
 ///
 /// For days, weeks and months in a time zone, use `Schedule`, from the feature `calendar`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Eq)]
 pub struct Period {
     pub(super) start: PeriodStart,
+    next_start: ServerTime,
     pub(super) at_most_once: bool,
+}
+
+/// Periods of different lengths are equal if they start together, since their records are.
+impl PartialEq for Period {
+    fn eq(&self, other: &Self) -> bool {
+        self.start == other.start && self.at_most_once == other.at_most_once
+    }
 }
 
 impl Period {
@@ -46,15 +54,20 @@ impl Period {
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
         let time = period_start(now, length, offset).map_err(Error::bad_input)?;
-        Ok(Self::starting(PeriodStart {
+        let start = PeriodStart {
             time,
             is_zoned: false,
-        }))
+        };
+        Ok(Self::between(
+            start,
+            next_period_start(time, length, offset),
+        ))
     }
 
-    pub(super) fn starting(start: PeriodStart) -> Self {
+    pub(super) fn between(start: PeriodStart, next_start: ServerTime) -> Self {
         Self {
             start,
+            next_start,
             at_most_once: false,
         }
     }
@@ -72,6 +85,22 @@ impl Period {
     /// In a time zone, that needs the same rules for the zone on all hosts.
     pub fn start(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.start.time.as_millis())
+    }
+
+    /// When the next period starts, so that a job loop can sleep until then.
+    ///
+    /// It follows the calendar if this period does: a day may have 23 or 25 hours. A time beyond the
+    /// year 9999 is reported as the end of that year.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(period: quorumlock::Period) {
+    /// let left = period.next_start().duration_since(std::time::SystemTime::now());
+    /// tokio::time::sleep(left.unwrap_or_default()).await;
+    /// # }
+    /// ```
+    pub fn next_start(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.next_start.as_millis().min(MAX_DATE_MS))
     }
 }
 

@@ -14,7 +14,7 @@ use jiff::{Span, Timestamp};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-/// How often a job runs; gives the [`Period`] for [`Lock::run_once`](crate::Lock::run_once).
+/// How often a job runs; gives the [`Period`] for [`Lock::while_held_once`](crate::Lock::while_held_once).
 ///
 /// It parses from `day`, `week`, `month` or `hour`, from `daily` and the like, or from a
 /// [duration](crate::config::parse_duration). Needs the feature `calendar`.
@@ -118,10 +118,9 @@ impl Schedule {
                 one: "a time zone",
                 other: "a period of fixed length; use day, week or month",
             })),
-            (Length::Calendar(unit), _) => self
-                .calendar_start(unit, time)
-                .map(Period::starting)
-                .map_err(Error::bad_input),
+            (Length::Calendar(unit), _) => {
+                self.calendar_period(unit, time).map_err(Error::bad_input)
+            }
         }
     }
 
@@ -133,18 +132,27 @@ impl Schedule {
         }
     }
 
-    fn calendar_start(&self, unit: Unit, time: SystemTime) -> Result<PeriodStart, BadInput> {
+    fn calendar_period(&self, unit: Unit, time: SystemTime) -> Result<Period, BadInput> {
         let (offset, length) = (self.offset, unit.shortest());
         if offset >= length {
             return Err(BadInput::OffsetBeyondPeriod { offset, length });
         }
+
         let zone = self.time_zone.as_deref().map_or(Ok(TimeZone::UTC), zone)?;
-        let start =
+        let (day, start) =
             latest_start(unit, offset, &zone, time).map_err(|_| BadInput::TimeOutOfRange)?;
-        Ok(PeriodStart {
-            time: ServerTime::from_millis(start.as_millisecond().try_into().unwrap_or_default()),
+
+        // The calendar's last period has no successor.
+        let next_start = unit
+            .next_first_day(day)
+            .and_then(|next_day| start_on(next_day, offset, &zone))
+            .map_or(ServerTime::from_millis(u64::MAX), server_time);
+
+        let start = PeriodStart {
+            time: server_time(start),
             is_zoned: zone.to_fixed_offset().is_err(),
-        })
+        };
+        Ok(Period::between(start, next_start))
     }
 }
 
@@ -193,6 +201,15 @@ impl Unit {
             Self::Month => Ok(date.first_of_month()),
         }
     }
+
+    /// The first day of the unit after the one that begins on `first_day`.
+    fn next_first_day(self, first_day: Date) -> Result<Date, jiff::Error> {
+        first_day.checked_add(match self {
+            Self::Day => Span::new().days(1),
+            Self::Week => Span::new().weeks(1),
+            Self::Month => Span::new().months(1),
+        })
+    }
 }
 
 fn zone(name: &str) -> Result<TimeZone, BadInput> {
@@ -207,22 +224,31 @@ fn zone(name: &str) -> Result<TimeZone, BadInput> {
         })
 }
 
+/// The first day of the period that contains `time`, and that period's start.
 fn latest_start(
     unit: Unit,
     offset: Duration,
     zone: &TimeZone,
     time: SystemTime,
-) -> Result<Timestamp, jiff::Error> {
+) -> Result<(Date, Timestamp), jiff::Error> {
     let now = Timestamp::try_from(time)?.checked_add(EARLY_START)?;
     // Tomorrow may have begun already, if the clocks were then set back across midnight.
     let mut day = unit.first_day(zone.to_datetime(now).date().tomorrow()?)?;
     loop {
-        let start = first_instant(zone, day.to_datetime(Time::MIN).checked_add(offset)?)?;
+        let start = start_on(day, offset, zone)?;
         if start <= now {
-            return Ok(start);
+            return Ok((day, start));
         }
         day = unit.first_day(day.yesterday()?)?;
     }
+}
+
+fn start_on(first_day: Date, offset: Duration, zone: &TimeZone) -> Result<Timestamp, jiff::Error> {
+    first_instant(zone, first_day.to_datetime(Time::MIN).checked_add(offset)?)
+}
+
+fn server_time(time: Timestamp) -> ServerTime {
+    ServerTime::from_millis(time.as_millisecond().try_into().unwrap_or_default())
 }
 
 /// When the zone's clocks first show `time` or a later one.

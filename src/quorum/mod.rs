@@ -139,7 +139,7 @@ pub(crate) use period::EARLY_START;
 #[cfg(feature = "client")]
 pub(crate) use period::PeriodStart;
 #[cfg(feature = "client")]
-pub(crate) use period::{PeriodStep, witness_since};
+pub(crate) use period::{PeriodStep, next_period_start, witness_since};
 #[cfg(feature = "client")]
 pub(crate) use readers::holder_of;
 #[cfg(feature = "client")]

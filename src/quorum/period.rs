@@ -74,6 +74,23 @@ pub fn period_start(
     Ok(ServerTime::from_millis(start))
 }
 
+/// The first boundary after `start`, which [`period_start`] has returned for these arguments.
+#[cfg(feature = "client")]
+pub(crate) fn next_period_start(
+    start: ServerTime,
+    length: Duration,
+    offset: Duration,
+) -> ServerTime {
+    let start = u128::from(start.as_millis());
+
+    // The period that contains the first moment of 1970 is cut off there, and ends at the offset.
+    let next = match start < offset.as_millis() {
+        true => offset.as_millis(),
+        false => start + length.as_millis(),
+    };
+    ServerTime::from_millis(u64::try_from(next).unwrap_or(u64::MAX))
+}
+
 /// What one master knew about a period before the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeriodReply {

@@ -96,6 +96,40 @@ fn a_period_starts_when_the_clocks_first_reach_its_time() {
 }
 
 #[test]
+fn the_next_period_starts_where_this_one_ends() {
+    // Columns: unit, time zone, offset in minutes, current time, expected start of the next period.
+    for row in [
+        // An early start belongs to the next period, so the job must not sleep for just 20 s.
+        "day UTC 0 2026-03-29T23:59:40Z 2026-03-31T00:00:00Z",
+        // Days of 23 and 25 hours.
+        "day Europe/Berlin 0 2026-03-29T12:00:00Z 2026-03-29T22:00:00Z",
+        "day Europe/Berlin 0 2026-10-25T12:00:00Z 2026-10-25T23:00:00Z",
+        // 02:30 is skipped; a whole day is skipped, with and without an offset.
+        "day Europe/Berlin 150 2026-03-28T12:00:00Z 2026-03-29T01:00:00Z",
+        "day Pacific/Apia 180 2011-12-30T11:00:00Z 2011-12-30T13:00:00Z",
+        "day Pacific/Apia 0 2011-12-30T11:00:00Z 2011-12-31T10:00:00Z",
+        "week Asia/Kolkata 0 2026-01-04T18:00:00Z 2026-01-04T18:30:00Z",
+        "month UTC 20160 2024-03-14T12:00:00Z 2024-03-15T00:00:00Z",
+        "month UTC 0 2026-12-31T12:00:00Z 2027-01-01T00:00:00Z",
+    ] {
+        let [unit, zone, minutes, now, next] = row.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("{row}");
+        };
+        let schedule = unit.parse::<Schedule>().unwrap().time_zone(zone);
+        let schedule = schedule.offset(secs(60 * minutes.parse::<u64>().unwrap()));
+
+        let next_start = schedule.at(time(now)).unwrap().next_start();
+        assert_eq!(next_start, time(next), "{row}");
+        assert_eq!(schedule.at(next_start).unwrap().start(), next_start);
+    }
+
+    let last = Schedule::monthly()
+        .at(time("9999-12-15T00:00:00Z"))
+        .unwrap();
+    assert!(last.next_start() > time("9999-12-30T00:00:00Z"));
+}
+
+#[test]
 fn durations_keep_their_meaning() {
     let now = time("2026-06-17T12:34:56Z");
     for (text, length) in [

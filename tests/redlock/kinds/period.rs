@@ -1,12 +1,14 @@
 //! Periodic jobs: failures, clocks, and masters that lose the record.
 
 use super::{DAY, day, runs, two_clients};
-use crate::fixture::GENEROUS;
+use crate::fixture::{GENEROUS, paused};
 use crate::support::{await_admission, completes, connect_all, ms, secs};
-use quorumlock::{Job, Period, PeriodState, Redlock, RunError};
+use quorumlock::{ErrorKind, Job, Period, PeriodState, Redlock, RunError, any, blocking};
 use quorumlock_masters::Fleet;
 use std::error::Error;
+use std::io;
 use std::pin::pin;
+use std::time::{Duration, SystemTime};
 
 /// The key that records the last period in which `job` ran.
 const RECORD: &str = "quorumlock:done:job";
@@ -182,4 +184,82 @@ async fn a_record_is_forgotten_only_under_the_lock_and_on_every_master() {
     assert_eq!(forget().await.unwrap(), None);
     fleet[2].kill();
     assert!(forget().await.unwrap_err().is_unreachable());
+}
+
+#[tokio::test]
+async fn work_with_its_own_error_type_is_recorded_only_if_it_succeeds() {
+    let (_fleet, one, other) = two_clients().await;
+    let fail = async |_| Err::<u8, _>(io::Error::other("disk full"));
+    let failed = one.lock("job").while_held_once(day(1), fail).await;
+    assert_eq!(failed.unwrap().unwrap_err().to_string(), "disk full");
+
+    let mut outputs = Vec::new();
+    for _ in 0..2 {
+        let lock = any::Lock::from(other.lock("job"));
+        let run = lock.while_held_once(day(1), async |_| io::Result::Ok(7));
+        outputs.push(run.await.unwrap().unwrap().map(|run| run.output));
+    }
+    assert_eq!(outputs, [Some(7), None]);
+}
+
+#[test]
+fn blocking_work_with_its_own_error_type_is_recorded_only_if_it_succeeds() {
+    let fleet = Fleet::start(1);
+    let redlock = blocking::Redlock::connect(fleet.urls()).unwrap();
+    let run = |result: Result<u8, &'static str>| {
+        let run = redlock.lock("job").while_held_once(day(1), |_| result);
+        Ok(run.unwrap()?.map(|run| run.output))
+    };
+
+    let results = [run(Err("disk full")), run(Ok(7)), run(Ok(8))];
+    assert_eq!(results, [Err("disk full"), Ok(Some(7)), Ok(None)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_loses_its_lock_names_it_and_stays_due() {
+    let masters = paused().await;
+    let work = async |_| {
+        masters.steal("job").unwrap();
+        std::future::pending::<io::Result<()>>().await
+    };
+
+    let lost = masters.lock("job").while_held_once(day(1), work).await;
+    let error = lost.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Lost);
+    assert!(error.to_string().contains("job"), "{error}");
+    assert!(runs(masters.lock("job"), day(1)).await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_thousand_tasks_run_a_job_once_and_none_runs_it_in_an_outage() {
+    let masters = paused().await;
+    let crowd = async |period| {
+        let lock = masters.lock("job").wait(secs(20));
+        let work = async |_| io::Result::Ok(());
+        let tasks = (0..1_000).map(|_| lock.clone().while_held_once(period, work));
+        tokio::task::JoinSet::from_iter(tasks).join_all().await
+    };
+
+    let results = crowd(day(1)).await.into_iter();
+    let ran = results.filter_map(|result| result.unwrap().unwrap());
+    assert_eq!(ran.count(), 1);
+
+    (0..3).for_each(|master| masters.fail(master));
+    for result in crowd(day(2)).await {
+        let error = result.unwrap_err();
+        assert!(error.is_unreachable(), "{error}");
+    }
+}
+
+#[test]
+fn the_next_period_of_a_fixed_length_starts_at_its_next_multiple() {
+    let at = |seconds| SystemTime::UNIX_EPOCH + secs(seconds);
+    let hour = |seconds| Period::at(at(seconds), secs(3_600), secs(600)).unwrap();
+    assert_eq!(hour(5_000).next_start(), at(7_800));
+    assert_eq!(hour(7_790).next_start(), at(11_400), "an early start");
+    assert_eq!(hour(0).next_start(), at(600), "the first period is cut off");
+
+    let endless = Period::at(at(5_000), Duration::MAX, Duration::ZERO).unwrap();
+    assert!(endless.next_start() > at(250_000_000_000));
+    assert_eq!(endless, day(0), "only the start is recorded");
 }
