@@ -17,7 +17,7 @@ mod fencing {}
 #[doc = include_str!("../docs/holders.md")]
 mod holders {}
 
-#[cfg(feature = "testing")]
+#[cfg(all(feature = "testing", feature = "durations"))]
 #[doc = include_str!("../docs/library.md")]
 mod library {}
 
@@ -25,7 +25,7 @@ mod library {}
 #[doc = include_str!("../docs/recipes.md")]
 mod recipes {}
 
-#[cfg(feature = "tls")]
+#[cfg(all(feature = "tls", feature = "durations"))]
 #[doc = include_str!("../docs/configuration.md")]
 mod configuration {}
 

@@ -30,9 +30,9 @@ const MAX_DRIFT_PPM: u32 = 500_000;
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` or `connect`"]
 pub struct Builder {
-    masters: Vec<MasterAddress>,
-    tls: Box<Tls>,
-    credentials: Option<Provider>,
+    pub(super) masters: Vec<MasterAddress>,
+    pub(super) tls: Box<Tls>,
+    pub(super) credentials: Option<Provider>,
     prefix: Prefix,
     drift_ppm: u32,
     attempt_timeout: Option<Duration>,

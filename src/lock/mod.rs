@@ -14,6 +14,8 @@ mod builder;
 mod election;
 #[cfg(test)]
 mod engine_tests;
+#[cfg(feature = "durations")]
+mod environment;
 mod fence;
 mod job;
 mod nesting;

@@ -1,6 +1,7 @@
 //! Configuration as users write it, from the command line to the masters.
 
 mod connections;
+mod environment;
 mod groups;
 mod input;
 mod output;

@@ -1,0 +1,202 @@
+//! Reads a builder's settings from the variables that the command and the Python package read.
+//!
+//! Invariant: all three accept and refuse the same values. `tests/environment.json` has the cases.
+
+use super::builder::Builder;
+use super::maintenance::Restarts;
+use crate::config::{MasterList, check_prefix, parse_duration, read_file, unquote};
+use crate::error::Error;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+impl Builder {
+    /// Takes the settings from the variables that the command and the Python package read, so that
+    /// a service and its cron jobs agree. Needs the feature `durations`.
+    ///
+    /// | variable, after `QUORUMLOCK_` | replaces |
+    /// |---|---|
+    /// | `MASTERS` or `MASTERS_FILE` | the [`masters`](Self::masters) |
+    /// | `PREFIX` | [`prefix`](Self::prefix) |
+    /// | `MAX_TTL`, `NEXT_MAX_TTL` | [`max_ttl`](Self::max_ttl), [`next_max_ttl`](Self::next_max_ttl) |
+    /// | `RESTARTS` | [`restarts`](Self::restarts) |
+    /// | `TIMEOUT`, `CONNECT_TIMEOUT` | [`attempt_timeout`](Self::attempt_timeout), [`connect_timeout`](Self::connect_timeout) |
+    /// | `TLS_CA`; `TLS_CERT` with `TLS_KEY` | the authorities and the identity of [`tls`](Self::tls) |
+    ///
+    /// An unset or empty variable changes nothing. So a setter before this call gives a default, and
+    /// one after it overrides the variable, except that `master` and `masters` add to the list.
+    ///
+    /// A masters file is read again for its passwords at each reconnect, unless the builder has a
+    /// [`credentials`](Self::credentials) provider. With the feature `tracing`, the list's
+    /// [warnings](MasterList::warnings) are logged.
+    ///
+    /// # Errors
+    /// [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration), which names the variable:
+    /// a value is invalid, a file is unreadable, both variables for the masters are set, or neither
+    /// is and the builder has no master.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example() -> Result<(), quorumlock::Error> {
+    /// let redlock = quorumlock::Redlock::builder().with_env()?.connect().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn with_env(self) -> Result<Self, Error> {
+        let mut builder = self.with_env_masters()?.with_env_tls()?;
+
+        if let Some(prefix) = variable("PREFIX", prefix)? {
+            builder = builder.prefix(prefix);
+        }
+        if let Some(restarts) = variable("RESTARTS", restarts)? {
+            builder = builder.restarts(restarts);
+        }
+
+        if let Some(ttl) = variable("MAX_TTL", duration)? {
+            builder = builder.max_ttl(ttl);
+        }
+        if let Some(ttl) = variable("NEXT_MAX_TTL", duration)? {
+            builder = builder.next_max_ttl(ttl);
+        }
+        if let Some(timeout) = variable("TIMEOUT", duration)? {
+            builder = builder.attempt_timeout(timeout);
+        }
+        if let Some(timeout) = variable("CONNECT_TIMEOUT", duration)? {
+            builder = builder.connect_timeout(timeout);
+        }
+        Ok(builder)
+    }
+
+    fn with_env_masters(mut self) -> Result<Self, Error> {
+        let listed = variable("MASTERS", master_list)?;
+        let file = variable("MASTERS_FILE", |value| Ok(path(value)))?;
+
+        let list = match (listed, file) {
+            (Some(list), None) => list,
+            (None, Some(file)) => {
+                let list = read_masters(&file).map_err(|cause| invalid("MASTERS_FILE", &cause))?;
+                // A pipe can be read only once.
+                if self.credentials.is_none() && file.is_file() {
+                    self = self.with_credentials_from(std::path::absolute(&file).unwrap_or(file));
+                }
+                list
+            }
+            (Some(_), Some(_)) => {
+                return Err(Error::configuration(
+                    "QUORUMLOCK_MASTERS and QUORUMLOCK_MASTERS_FILE are both set; unset one",
+                ));
+            }
+            (None, None) if self.masters.is_empty() => {
+                return Err(Error::configuration(
+                    "no masters were given: set QUORUMLOCK_MASTERS or QUORUMLOCK_MASTERS_FILE",
+                ));
+            }
+            (None, None) => return Ok(self),
+        };
+
+        // `build` logs the warnings about single masters.
+        #[cfg(feature = "tracing")]
+        for warning in list.warnings() {
+            if !warning.starts_with("master ") {
+                tracing::warn!(target: "quorumlock", "{warning}");
+            }
+        }
+
+        self.masters.clear();
+        Ok(self.masters(list))
+    }
+
+    /// Reads the file again at each connect, for credentials only: a lock's masters never change.
+    fn with_credentials_from(self, file: PathBuf) -> Self {
+        self.credentials(move |master| {
+            let list = read_masters(&file);
+            async move {
+                let credentials = list?.credentials(master.address());
+                Ok(credentials.ok_or("the masters file no longer lists this master")?)
+            }
+        })
+    }
+
+    fn with_env_tls(mut self) -> Result<Self, Error> {
+        let mut tls = std::mem::take(&mut *self.tls);
+        if let Some(authorities) = variable("TLS_CA", pem)? {
+            tls = tls.authorities(authorities);
+        }
+
+        match (variable("TLS_CERT", pem)?, variable("TLS_KEY", pem)?) {
+            (None, None) => {}
+            (Some(certificate), Some(key)) => tls = tls.identity(certificate, key),
+            (Some(both), None) if both.contains("PRIVATE KEY") => {
+                tls = tls.identity(both.clone(), both);
+            }
+            (Some(_), None) | (None, Some(_)) => {
+                return Err(Error::configuration(
+                    "a client certificate needs both QUORUMLOCK_TLS_CERT and QUORUMLOCK_TLS_KEY",
+                ));
+            }
+        }
+        Ok(self.tls(tls))
+    }
+}
+
+/// Parses the variable `QUORUMLOCK_{name}`. An empty one counts as unset.
+fn variable<T>(name: &str, parse: fn(&OsStr) -> Result<T, String>) -> Result<Option<T>, Error> {
+    let value = std::env::var_os(format!("QUORUMLOCK_{name}")).filter(|value| !value.is_empty());
+    let parsed = value.as_deref().map(parse).transpose();
+    parsed.map_err(|cause| invalid(name, &cause))
+}
+
+fn invalid(name: &str, cause: &str) -> Error {
+    Error::configuration(format!("QUORUMLOCK_{name}: {cause}"))
+}
+
+fn master_list(value: &OsStr) -> Result<MasterList, String> {
+    let text = value.to_str().ok_or("the list is not UTF-8 text")?;
+    text.parse::<MasterList>()
+        .map_err(|error| error.to_string())
+}
+
+fn read_masters(file: &Path) -> Result<MasterList, String> {
+    MasterList::from_file(file).map_err(|error| match error.line() {
+        Some(line) => format!("{error} (line {line} of the masters file)"),
+        // The path is not quoted: it may be a URL with a password, set in the wrong variable.
+        None => format!("cannot read the masters file: {error}"),
+    })
+}
+
+fn prefix(value: &OsStr) -> Result<Vec<u8>, String> {
+    let bytes = value.as_encoded_bytes();
+    check_prefix(bytes).map_err(|error| error.to_string())?;
+    Ok(bytes.to_vec())
+}
+
+fn restarts(value: &OsStr) -> Result<Restarts, String> {
+    match &*unquote(&value.to_string_lossy()).to_ascii_lowercase() {
+        "default" => Ok(Restarts::Guarded),
+        "strict" => Ok(Restarts::Strict),
+        "off" => Ok(Restarts::Off),
+        "watchful" => Ok(Restarts::Watchful),
+        _ => Err("expected default, strict, off or watchful".to_owned()),
+    }
+}
+
+fn duration(value: &OsStr) -> Result<Duration, String> {
+    parse_duration(&value.to_string_lossy()).map_err(|error| error.to_string())
+}
+
+fn pem(value: &OsStr) -> Result<String, String> {
+    // Quoting this "path" would print a private key.
+    if value.to_string_lossy().contains("-----BEGIN") {
+        return Err("give the path of a file, not its contents".to_owned());
+    }
+
+    let file = path(value);
+    read_file(&file).map_err(|error| format!("cannot read {file:?}: {error}"))
+}
+
+/// A path without the quotes or line end of an environment file, unless the file's name has them.
+fn path(value: &OsStr) -> PathBuf {
+    match value.to_str() {
+        Some(text) if !Path::new(text).exists() => unquote(text).into(),
+        _ => value.into(),
+    }
+}
