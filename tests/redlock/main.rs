@@ -32,6 +32,7 @@ mod in_memory_shutdown;
 mod kinds;
 mod lifecycle;
 mod owner;
+mod packet_loss;
 mod recovery;
 mod replicated;
 mod restarts;
