@@ -1,10 +1,10 @@
-//! One handle holding 100,000 locks, also during acquisition bursts, and mass timeouts and
-//! wake-ups of waiters.
+//! One handle holding 100,000 locks, also during acquisition bursts and with a flapping master, and
+//! mass timeouts and wake-ups of waiters.
 //!
 //! The locks are held for three minutes with the default TTL. None may be lost, and no extension
 //! may be more than a tenth of the TTL late. Memory per lock is the marginal cost including the
 //! guard, but excluding buffers for in-flight commands. `--check` exits with 1 if a target is
-//! missed; `--quick` holds the locks for under a minute; `--freed COUNT` runs only the wake-up.
+//! missed; `--quick` shortens the quiet part of the hold; `--freed COUNT` runs only the wake-up.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]
@@ -16,10 +16,11 @@ mod report;
 mod resident;
 
 use quorumlock::{Guard, Redlock};
-use quorumlock_masters::{Fleet, Stopwatch, eventually};
+use quorumlock_masters::{Fleet, Server, Stopwatch, eventually, pause};
 use report::Report;
 use resident::resident_bytes;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 const MASTERS: usize = 5;
@@ -74,8 +75,61 @@ async fn sample_guards(guards: &[Guard], span: Duration) -> (Duration, usize) {
     (least, held)
 }
 
+/// How many keys the server has extended.
+fn extensions(server: &Server) -> f64 {
+    let info = server.command(&["INFO", "commandstats"]).unwrap().text();
+    let (_, calls) = info.split_once("cmdstat_pexpire:calls=").unwrap();
+    calls.split(',').next().unwrap().parse().unwrap()
+}
+
+/// Restarts `server` empty, and waits until it has `count` keys again. Then restarts it twice a
+/// second, until `span` is over. Returns how long the keys took.
+fn flap(server: &Server, count: usize, span: Duration) -> Duration {
+    let began = Stopwatch::start();
+    server.kill();
+    server.restart();
+
+    let returned = Stopwatch::start();
+    let keys = || server.command(&["DBSIZE"]).unwrap().text();
+    assert!(eventually(span, || keys().parse::<usize>().unwrap() >= count));
+    let took = returned.elapsed();
+
+    while began.elapsed() < span {
+        server.kill();
+        server.restart();
+        pause(Duration::from_millis(500));
+    }
+    took
+}
+
+/// As [`sample_guards`], for one TTL in which a master flaps.
+async fn sample_while_flapping(
+    fleet: &Arc<Fleet>,
+    guards: &[Guard],
+    report: &mut Report,
+) -> (Duration, usize) {
+    let before = extensions(&fleet[0]);
+    let watch = Stopwatch::start();
+
+    let shared = Arc::clone(fleet);
+    let count = guards.len();
+    let flapping = tokio::task::spawn_blocking(move || flap(&shared[1], count, TTL));
+    let sampled = sample_guards(guards, TTL).await;
+    let took = flapping.await.unwrap();
+    println!("  a master that restarted empty has all keys after {took:.1?}");
+
+    // The first return adds one extension per lock to the three that are due in a TTL.
+    let regular = count as f64 * watch.elapsed().div_duration_f64(TTL / 3);
+    report.at_most(
+        "extensions with a flapping master, relative to the regular ones",
+        (extensions(&fleet[0]) - before) / regular,
+        1.5,
+    );
+    sampled
+}
+
 async fn hold(count: usize, span: Duration, report: &mut Report) {
-    let fleet = Fleet::start(MASTERS);
+    let fleet = Arc::new(Fleet::start(MASTERS));
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
     // Warm up, because the allocator retains the peak memory of connections and in-flight commands.
     drop(acquire(&redlock, "held", WARM_UP, TASKS).await);
@@ -114,7 +168,10 @@ async fn hold(count: usize, span: Duration, report: &mut Report) {
         drop(acquire(&redlock, "burst", BURST, BURST).await);
     }
     let (after_burst, still_held) = sample_guards(&guards, SAMPLE_INTERVAL).await;
-    let (least, held) = (least.min(after_burst), held.min(still_held));
+    held = held.min(still_held);
+    let (while_flapping, still_held) = sample_while_flapping(&fleet, &guards, report).await;
+    held = held.min(still_held);
+    let least = least.min(after_burst).min(while_flapping);
     report.at_least("locks held throughout", held as f64, count as f64);
     report.at_most(
         "maximum extension delay, s",
