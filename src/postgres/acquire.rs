@@ -2,6 +2,7 @@
 
 mod attempt;
 
+use super::callers::{Caller, Pending};
 use super::fault::{is_permanent, with_timeout};
 use super::guard::Guard;
 use super::key::{Key, LABEL_PREFIX, LockId, ServerKey};
@@ -57,6 +58,8 @@ pub(super) struct Request {
     pub(super) min_validity: Duration,
     pub(super) max_hold: Option<Duration>,
     pub(super) on_refusal: Option<OnRefusal>,
+    /// By default, the task that polls the request.
+    pub(super) caller: Option<Caller>,
 }
 
 impl Request {
@@ -64,7 +67,11 @@ impl Request {
         let resource = Keys::One(self.key.resource());
         let mut trace = AcquireTrace::begin(&self.pool.telemetry, &resource, self.ttl, self.fenced);
         let result = async {
-            let acquisition = Acquisition::new(&self, resource, &mut trace)?;
+            let caller = match &self.caller {
+                Some(caller) => caller.clone(),
+                None => Caller::current().await,
+            };
+            let acquisition = Acquisition::new(&self, caller, resource, &mut trace)?;
             tokio::select! {
                 biased;
                 error = self.pool.closed() => Err(error),
@@ -101,6 +108,7 @@ impl Request {
 struct Acquisition<'a> {
     request: &'a Request,
     pool: &'a Arc<Pool>,
+    pending: Pending<'a>,
     trace: &'a mut AcquireTrace,
     resource: Keys,
     key: ServerKey,
@@ -120,6 +128,7 @@ struct Acquisition<'a> {
 impl<'a> Acquisition<'a> {
     fn new(
         request: &'a Request,
+        caller: Caller,
         resource: Keys,
         trace: &'a mut AcquireTrace,
     ) -> Result<Self, Error> {
@@ -128,6 +137,7 @@ impl<'a> Acquisition<'a> {
             lease: request.validate().map_err(Error::bad_input)?,
             key: request.key.on_server(&request.pool.prefix),
             pool: &request.pool,
+            pending: request.pool.callers.begin_request(caller),
             request,
             trace,
             resource,
@@ -186,9 +196,20 @@ impl<'a> Acquisition<'a> {
         if let Some((_, newer)) = entry.inherited().filter(|(at, _)| *at > refused_at) {
             last = newer;
         }
+        if !is_head {
+            return Err(last);
+        }
+
+        // Readers that could share the lock pass through here one by one. If each queued for a
+        // connection anew, their waits would add up.
+        let nesting = self.pending.nesting;
+        self.pending.nesting.goes_first |= self.request.shared;
+
         let places = &pool.limit.places;
-        let (mut next_place, mut retries) = (pin!(places.take(self.began, false)), 0);
-        while is_head && !self.time_left().is_zero() {
+        let waiter = places.join(self.key.id, self.request.wait, clock::now());
+        let mut next_place = pin!(waiter.take_place());
+        let mut retries = 0;
+        while !self.time_left().is_zero() {
             if !matches!(last, Answer::Denied) {
                 let backoff = Retry::default().pause(retries, random::draw());
                 sleep(backoff.min(self.time_left())).await;
@@ -197,10 +218,12 @@ impl<'a> Acquisition<'a> {
             let pause = (self.waited() / 4).clamp(POLL_INTERVAL[0], POLL_INTERVAL[1]);
             let place = timeout(pause.min(self.time_left()), &mut next_place).await;
             if place.is_ok() {
-                next_place.set(places.take(self.began, true));
+                next_place.set(waiter.take_place());
             }
             let had_time = self.time_left() >= GRACE;
-            match self.attempt(place.is_ok()).await {
+            let result = self.attempt(place.is_ok()).await;
+            self.pending.nesting = nesting;
+            match result {
                 Ok(guard) => {
                     entry.publish((clock::now(), Answer::Denied));
                     return Ok(guard);
@@ -245,9 +268,11 @@ impl<'a> Acquisition<'a> {
     /// a connection for each would exhaust the server's, and make a busy lock look like an outage.
     async fn first_try(&mut self) -> Result<Guard, Answer> {
         let (pool, shared) = (self.pool, self.request.shared);
+        // A nested request must not wait for a turn that is behind it in the queue for a connection.
+        let is_nested = self.pending.nesting.depth > 0;
         let enter = |is_urgent| {
-            pool.first_tries
-                .enter((self.key.id, [shared, self.request.fenced, is_urgent]))
+            let kind = [shared, self.request.fenced, is_nested, is_urgent];
+            pool.first_tries.enter((self.key.id, kind))
         };
         let patience = self.patience();
         // Those ahead may have more time to queue for a connection, or may no longer be polled.

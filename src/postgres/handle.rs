@@ -1,5 +1,6 @@
 //! The handle on locks in PostgreSQL, and its settings.
 
+use super::callers::Nesting;
 use super::fault::{error_kind, is_permanent};
 use super::key::Key;
 use super::libpq::config::Settings;
@@ -170,8 +171,8 @@ impl Builder {
     /// wait ends first. Looking up a holder can take one more connection.
     ///
     /// The default is four fifths of the server's `max_connections`, which a request exceeds rather
-    /// than fail, and which grows by up to two if no connection comes free for a second. Any limit
-    /// gives way after 15 s of that, so that nested locks cannot deadlock.
+    /// than fail. If no connection comes free for a second, nested locks may borrow up to two more.
+    /// Any limit gives way after 15 s of that, so that nested locks cannot deadlock.
     pub fn connection_limit(mut self, connections: usize) -> Self {
         self.connection_limit = Some(connections);
         self
@@ -255,7 +256,10 @@ impl Builder {
             self.idle_timeout,
             self.connection_limit,
         )?;
-        match pool.checkout(pool.limit.slot().await).await {
+        match pool
+            .checkout(pool.limit.slot(Nesting::default()).await)
+            .await
+        {
             Ok((session, _)) => pool.checkin(session),
             Err(fault) if is_permanent(&fault) => {
                 let kind = error_kind(&fault);

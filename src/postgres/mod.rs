@@ -37,6 +37,7 @@
 
 mod acquire;
 pub mod barriers;
+mod callers;
 mod cleanups;
 mod fault;
 mod fence;

@@ -1,15 +1,22 @@
 //! Shares out a handle's places in the server's queues. A waiter without one can only poll, and
 //! never gets a lock that passes straight from one session to the next.
 //!
-//! Free places go to the waiters in turn. A long wait also gives its place to a newer one that has
-//! not had any, or is at most half as old. Leaving costs a connection, so waits of similar age must
-//! not keep displacing each other.
+//! Free places go to the waiters in turn. A waiter also gives up its place if its lock stands still
+//! and another's moves. That needs evidence, because leaving costs a connection and the position in
+//! the server's queue: waits that kept displacing each other would never reach its front.
+//!
+//! Invariant: a handle has one [`Waiter`] for a lock, the head of its local queue.
 
+use super::key::LockId;
 use super::locked;
 use crate::quorum::Moment;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+/// The least time between a waiter's routine looks at `pg_locks`, which briefly stall the server's locks.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) type Place = OwnedSemaphorePermit;
 /// Takes over a place. If this is dropped, its waiter asks again.
@@ -23,9 +30,64 @@ pub(super) struct Places {
 #[derive(Default)]
 struct State {
     issued: usize,
-    /// By the start of the wait and a ticket: whether it has had a place, and where to send one.
-    candidates: BTreeMap<(Moment, u64), (bool, Successor)>,
-    next_ticket: u64,
+    waits: BTreeMap<LockId, Wait>,
+}
+
+/// What a waiter has seen of its lock.
+struct Wait {
+    began: Moment,
+    /// For how long its request may wait in all.
+    limit: Duration,
+    /// The holders' process IDs at the latest look, and when these were first seen.
+    holders: Option<(Vec<i32>, Moment)>,
+    next_look: Moment,
+    /// When the holders were last seen to differ.
+    last_change: Option<Moment>,
+    change_before: Option<Moment>,
+    /// Where to send a place, while it wants one.
+    successor: Option<Successor>,
+}
+
+impl Wait {
+    fn observe(&mut self, holders: Vec<i32>, now: Moment) {
+        self.next_look = now.plus(LOOK_EVERY);
+        match &self.holders {
+            Some((known, _)) if *known == holders => return,
+            Some(_) => self.change_before = self.last_change.replace(now),
+            None => {}
+        }
+        self.holders = Some((holders, now));
+    }
+
+    fn displaces(&self, other: &Self, now: Moment) -> bool {
+        // A waiter looks before it gives way, so only one that cannot read `pg_locks` goes by its age.
+        let still_since = match &other.holders {
+            Some((_, first_seen)) => *first_seen,
+            None => other.began,
+        };
+
+        // One change may be a takeover, or a lock that moves at the same pace as the other.
+        let has_moved_twice = self.change_before > Some(still_since);
+
+        // A short wait may end before it has seen that much. It gets the benefit of the doubt
+        // against a lock that has never moved in a longer time.
+        let is_outlasted = other.last_change.is_none() && now.since(still_since) > self.limit;
+
+        has_moved_twice || is_outlasted
+    }
+}
+
+impl State {
+    /// The lock of the newest waiter that may displace the one for `id`.
+    fn challenger(&self, id: LockId, now: Moment) -> Option<LockId> {
+        let placed = self.waits.get(&id)?;
+        let challengers = self.waits.iter().filter(|(_, wait)| {
+            let successor = wait.successor.as_ref();
+            successor.is_some_and(|sender| !sender.is_closed()) && wait.displaces(placed, now)
+        });
+        let (challenger, _) = challengers.max_by_key(|(_, wait)| wait.began)?;
+        Some(*challenger)
+    }
 }
 
 impl Default for Places {
@@ -50,12 +112,62 @@ impl Places {
         locked(&self.state).issued > self.free.available_permits()
     }
 
-    /// Gets a place for the wait that started at `began`. Dropping the future leaves the queue.
-    pub(super) async fn take(&self, began: Moment, had_one: bool) -> Place {
+    /// Whether the waiter for `id` should [observe](Self::observe) its lock: only if no place is free.
+    pub(super) fn is_look_due(&self, id: LockId, now: Moment) -> bool {
+        let is_due = |wait: &Wait| now >= wait.next_look;
+        self.free.available_permits() == 0 && locked(&self.state).waits.get(&id).is_some_and(is_due)
+    }
+
+    /// Starts the wait for a lock, by a request that may wait for `limit` in all.
+    pub(super) fn join(&self, id: LockId, limit: Duration, now: Moment) -> Waiter<'_> {
+        let wait = Wait {
+            began: now,
+            limit,
+            holders: None,
+            next_look: now,
+            last_change: None,
+            change_before: None,
+            successor: None,
+        };
+        locked(&self.state).waits.insert(id, wait);
+        Waiter { places: self, id }
+    }
+
+    /// Takes in the sorted process IDs of a lock's holders.
+    pub(super) fn observe(&self, id: LockId, holders: Vec<i32>, now: Moment) {
+        if let Some(wait) = locked(&self.state).waits.get_mut(&id) {
+            wait.observe(holders, now);
+        }
+    }
+
+    /// Whether another waiter may displace the one for `id`, by what has been observed so far.
+    pub(super) fn is_challenged(&self, id: LockId, now: Moment) -> bool {
+        locked(&self.state).challenger(id, now).is_some()
+    }
+
+    /// Picks the waiter that displaces the one for `id`.
+    pub(super) fn successor(&self, id: LockId, now: Moment) -> Option<Successor> {
+        let mut state = locked(&self.state);
+        let challenger = state.challenger(id, now)?;
+        state.waits.get_mut(&challenger)?.successor.take()
+    }
+}
+
+/// A request that waits for a lock, with or without a place.
+pub(super) struct Waiter<'a> {
+    places: &'a Places,
+    id: LockId,
+}
+
+impl Waiter<'_> {
+    /// Gets a place. Dropping the future leaves the queue.
+    pub(super) async fn take_place(&self) -> Place {
         let inherited = async {
             loop {
                 let (successor, place) = oneshot::channel();
-                let _candidate = self.register(began, had_one, successor);
+                if let Some(wait) = locked(&self.places.state).waits.get_mut(&self.id) {
+                    wait.successor = Some(successor);
+                }
                 if let Ok(place) = place.await {
                     return place;
                 }
@@ -63,37 +175,15 @@ impl Places {
         };
         tokio::select! {
             biased;
-            Ok(place) = Arc::clone(&self.free).acquire_owned() => place,
+            Ok(place) = Arc::clone(&self.places.free).acquire_owned() => place,
             place = inherited => place,
         }
     }
-
-    fn register(&self, began: Moment, had_one: bool, successor: Successor) -> Candidate<'_> {
-        let mut state = locked(&self.state);
-        state.next_ticket += 1;
-        let key = (began, state.next_ticket);
-        state.candidates.insert(key, (had_one, successor));
-        Candidate { places: self, key }
-    }
-
-    /// Picks the newest waiter that may displace the long wait that started at `began`.
-    pub(super) fn successor(&self, began: Moment, now: Moment) -> Option<Successor> {
-        let candidates = &mut locked(&self.state).candidates;
-        let midpoint = began.plus(now.since(began) / 2);
-        let mut newer = candidates.range((began, u64::MAX)..);
-        let (&key, _) = newer.rfind(|((start, _), (had_one, _))| !had_one || *start >= midpoint)?;
-        Some(candidates.remove(&key)?.1)
-    }
 }
 
-struct Candidate<'a> {
-    places: &'a Places,
-    key: (Moment, u64),
-}
-
-impl Drop for Candidate<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        locked(&self.places.state).candidates.remove(&self.key);
+        locked(&self.places.state).waits.remove(&self.id);
     }
 }
 
@@ -102,22 +192,69 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
-    #[test]
-    fn only_a_new_or_much_shorter_wait_displaces_a_long_one() {
-        let (places, at) = (Places::default(), Moment::from_nanos);
-        for (began, had_one, displaces) in [
-            (9, false, false),
-            (11, false, true),
-            (14, true, false),
-            (15, true, true),
-        ] {
-            let mut waiter = Box::pin(places.take(at(began), had_one));
-            // A successor that gets no place asks again.
-            for _ in 0..2 {
-                assert!((&mut waiter).now_or_never().is_none());
-                assert_eq!(places.successor(at(10), at(20)).is_some(), displaces);
+    const PLACED: LockId = LockId::One(1);
+    const POLLING: LockId = LockId::One(2);
+
+    fn at(seconds: u64) -> Moment {
+        Moment::ZERO.plus(Duration::from_secs(seconds))
+    }
+
+    /// One wait has a place from second 0, and another polls from second 10. Each sees its lock
+    /// change hands at the given seconds. Returns whether the second displaces the first at 14.
+    fn displaces(placed_changes: &[u64], polling_changes: &[u64], limit: u64) -> bool {
+        let places = Places::default();
+        let observe = |id, began, changes: &[u64]| {
+            for (holder, second) in (0..).zip([began].iter().chain(changes)) {
+                places.observe(id, vec![holder], at(*second));
+                places.observe(id, vec![holder], at(second + 1));
             }
-        }
-        assert!(locked(&places.state).candidates.is_empty());
+        };
+        let placed = places.join(PLACED, Duration::MAX, at(0));
+        let polling = places.join(POLLING, Duration::from_secs(limit), at(10));
+        observe(PLACED, 0, placed_changes);
+        observe(POLLING, 10, polling_changes);
+
+        // A successor that gets no place asks again, and one that has left is not picked.
+        let mut place = Box::pin(polling.take_place());
+        let [first, second] = [(); 2].map(|()| {
+            assert!((&mut place).now_or_never().is_none());
+            places.successor(PLACED, at(14)).is_some()
+        });
+        assert_eq!(first, second);
+        assert!((&mut place).now_or_never().is_none());
+        drop(place);
+        assert!(!places.is_challenged(PLACED, at(14)));
+
+        drop((placed, polling));
+        assert!(locked(&places.state).waits.is_empty());
+        first
+    }
+
+    #[test]
+    fn a_wait_gives_way_if_the_other_lock_moved_twice_while_its_own_did_not() {
+        assert!(displaces(&[], &[11, 13], 60));
+        assert!(displaces(&[5], &[11, 13], 60));
+        assert!(!displaces(&[12], &[11, 13], 60));
+        assert!(!displaces(&[], &[11], 60));
+        assert!(!displaces(&[], &[], 60));
+    }
+
+    #[test]
+    fn a_wait_whose_lock_never_moved_gives_way_to_a_shorter_one() {
+        assert!(displaces(&[], &[], 6));
+        assert!(!displaces(&[5], &[], 6));
+    }
+
+    #[test]
+    fn a_first_look_is_no_evidence_that_a_lock_stands_still() {
+        let places = Places::default();
+        let _placed = places.join(PLACED, Duration::MAX, at(0));
+        let polling = places.join(POLLING, Duration::from_secs(2), at(10));
+        let mut place = Box::pin(polling.take_place());
+        assert!((&mut place).now_or_never().is_none());
+        assert!(places.is_challenged(PLACED, at(10)));
+
+        places.observe(PLACED, vec![7], at(10));
+        assert!(places.successor(PLACED, at(10)).is_none());
     }
 }

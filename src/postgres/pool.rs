@@ -2,6 +2,7 @@
 //!
 //! Invariant: an idle session holds no lock. A session whose state is uncertain is closed.
 
+use super::callers::{Callers, Nesting};
 use super::cleanups::Cleanups;
 use super::fault::{error_kind, with_timeout};
 use super::key::LockId;
@@ -50,13 +51,14 @@ pub(super) struct Pool {
     pub(super) tokens: Tokens,
     /// The requests that wait for a lock. Only the head waits on the server, and publishes its answers.
     pub(super) queues: WaitQueues<LockId, (Moment, Answer)>,
-    /// The first tries at a lock, by `[shared, fenced, urgent]`, with the latest answer and when it was true.
-    pub(super) first_tries: WaitQueues<(LockId, [bool; 3]), (Moment, Answer)>,
+    /// The first tries at a lock, by `[shared, fenced, nested, urgent]`, with the latest answer and when it was true.
+    pub(super) first_tries: WaitQueues<(LockId, [bool; 4]), (Moment, Answer)>,
     /// The lookups of a lock's holders, with the latest result and when it arrived.
     lookups: WaitQueues<LockId, (Moment, Vec<Holder>)>,
     pub(super) telemetry: Arc<Telemetry>,
     /// This handle's locks. The value is present until the watchdog starts.
     pub(super) holding: Mutex<BTreeMap<Registration, Option<Arc<LockState>>>>,
+    pub(super) callers: Callers,
     pub(super) limit: Arc<Limit>,
     pub(super) has_explicit_limit: bool,
     has_exceeded_limit: AtomicBool,
@@ -98,6 +100,7 @@ impl Pool {
             first_tries: WaitQueues::default(),
             lookups: WaitQueues::default(),
             holding: Mutex::default(),
+            callers: Callers::new(),
             connector: Arc::new(connector),
             limit: Limit::new(limit.unwrap_or(INITIAL_LIMIT)),
             has_explicit_limit: limit.is_some(),
@@ -364,7 +367,7 @@ impl Pool {
         F: Future<Output = Result<T, Fault>>,
     {
         loop {
-            let (_turn, slot) = match self.limit.slot().now_or_never() {
+            let (_turn, slot) = match self.limit.slot(Nesting::default()).now_or_never() {
                 Some(slot) => (None, slot),
                 None => {
                     let turn = with_timeout(RESPONSE_TIMEOUT, self.inspection.lock().map(Ok));

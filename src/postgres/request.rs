@@ -1,6 +1,7 @@
 //! The public builder of a lock request.
 
 use super::acquire::Request;
+use super::callers::Caller;
 use super::guard::{Guard, Held};
 use super::key::Key;
 use super::pool::Pool;
@@ -30,12 +31,22 @@ impl Lock {
             min_validity: Duration::ZERO,
             max_hold: None,
             on_refusal: None,
+            caller: None,
         })
     }
 
     /// Makes the request fail, because advisory locks lack this option.
     pub(crate) fn unsupported(mut self, option: &'static str) -> Self {
         self.0.unsupported = Some(option);
+        self
+    }
+
+    /// Names the requesting task or thread, for a binding that polls with wakers of its own.
+    ///
+    /// If that caller holds a lock of this handle, the request is nested and gets a connection first.
+    #[doc(hidden)]
+    pub fn caller(mut self, id: usize) -> Self {
+        self.0.caller = Some(Caller::Named(id));
         self
     }
 

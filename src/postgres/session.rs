@@ -301,6 +301,27 @@ impl Session {
             .map_err(from_postgres)
     }
 
+    /// The sorted process IDs of a lock's holders, unless the server denies `pg_locks`.
+    pub(super) async fn holder_pids(&self, id: LockId) -> Result<Option<Vec<i32>>, Fault> {
+        if self.hides_locks.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+
+        // A prepared transaction holds its locks without a process.
+        let sql = format!(
+            "SELECT ARRAY(SELECT coalesce(pid, 0) FROM ({}) l WHERE granted ORDER BY 1)",
+            locks_on(id)
+        );
+        let pids = self.row(&sql, &[]).await.and_then(|row| row.try_get(0));
+        match pids.map_err(from_postgres) {
+            Err(fault) if fault.kind() == FaultKind::NoPermission => {
+                self.hides_locks.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
+            pids => pids.map(Some),
+        }
+    }
+
     /// Why the connection ended, if it has.
     pub(super) fn end_cause(&self) -> Option<Fault> {
         self.ended.borrow().clone()

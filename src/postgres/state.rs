@@ -4,6 +4,7 @@
 //! a quorum does on Redis, and the same [`Hold`] state machine decides when to ping and when the
 //! lock is lost.
 
+use super::callers::Caller;
 use super::fault::with_timeout;
 use super::key::LockId;
 use super::locked;
@@ -27,6 +28,7 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct LockState {
     pub(super) pool: Arc<Pool>,
     pub(super) session: Arc<Session>,
+    pub(super) caller: Caller,
     pub(super) id: LockId,
     pub(super) shared: bool,
     pub(super) resource: Arc<[u8]>,
@@ -47,6 +49,7 @@ impl LockState {
     pub(super) fn start(self) -> Arc<Self> {
         let state = Arc::new(self);
         let pool = &state.pool;
+        pool.callers.add_lock(&state.caller, state.trace.number());
         locked(&pool.holding).insert(state.registration(), Some(Arc::clone(&state)));
         // Checked after registering, so that either this or the pool sees the session end.
         let after_tick = state.current().clone().poll(clock::now().plus(2 * TICK));
@@ -54,6 +57,13 @@ impl LockState {
             pool.start_watchdogs();
         }
         state
+    }
+
+    /// Idempotent.
+    fn unregister(&self) {
+        let pool = &self.pool;
+        locked(&pool.holding).remove(&self.registration());
+        pool.callers.remove_lock(&self.caller, self.trace.number());
     }
 
     fn registration(&self) -> Registration {
@@ -139,7 +149,7 @@ impl LockState {
                     () = self.changed() => {}
                 },
                 HoldAction::Lose(loss) => {
-                    locked(&self.pool.holding).remove(&self.registration());
+                    self.unregister();
                     let hold = self.current().clone();
                     self.trace
                         .lost(loss, Some(hold.lose_at()), self.last_answers());
@@ -181,7 +191,7 @@ impl LockState {
         hold.end();
         drop(hold);
         self.trace.ended(self.lease.ttl(), loss);
-        locked(&self.pool.holding).remove(&self.registration());
+        self.unregister();
         self.changes.notify_waiters();
         self.pool
             .spawn_cleanup(self.id, Arc::clone(self).release(loss));

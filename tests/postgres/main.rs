@@ -22,6 +22,7 @@ mod pool;
 mod refused;
 mod restarts;
 mod standby;
+mod steady;
 #[path = "../support/mod.rs"]
 mod support;
 #[cfg(feature = "tls")]

@@ -18,6 +18,14 @@ pub(crate) async fn small_server() -> (Postgres, Locks) {
     (server, locks)
 }
 
+/// A handle with the same limit, which comes from its role.
+pub(crate) async fn limited_role() -> (Postgres, Locks) {
+    let server = Postgres::start();
+    server.sql("CREATE USER app CONNECTION LIMIT 20").unwrap();
+    let url = server.url().replace("postgres@", "app@");
+    (server, Locks::connect(url).await.unwrap())
+}
+
 pub(crate) async fn hold(locks: &Locks, count: i64) -> Vec<Guard> {
     let requests: JoinSet<_> = (0..count).map(|key| locks.lock(key).acquire()).collect();
     let guards = completes(requests.join_all()).await;
@@ -199,10 +207,7 @@ async fn waiters_do_not_starve_requests_for_free_locks() {
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn bursts_of_nested_pairs_borrow_connections() {
-    let server = Postgres::start();
-    server.sql("CREATE USER app CONNECTION LIMIT 20").unwrap();
-    let locks = Locks::connect(server.url().replace("postgres@", "app@"));
-    let locks = locks.await.unwrap();
+    let (server, locks) = limited_role().await;
     for _ in 0..2 {
         let transfer = |(from, to): (Guard, i64)| locks.lock(to).run(async |_| drop(from));
         let accounts = hold(&locks, LIMIT).await.into_iter().zip(100..);

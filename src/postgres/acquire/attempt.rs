@@ -9,6 +9,7 @@ use crate::postgres::fence;
 use crate::postgres::key::LockId;
 use crate::postgres::limit::Slot;
 use crate::postgres::locked;
+use crate::postgres::places::Successor;
 use crate::postgres::pool::Pool;
 use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
 use crate::postgres::state::LockState;
@@ -116,7 +117,7 @@ impl Acquisition<'_> {
             true => self.patience(),
             false => self.time_left(),
         };
-        match timeout(patience, limit.slot()).await {
+        match timeout(patience, limit.slot(self.pending.nesting)).await {
             Ok(slot) if !limit.is_raised() => Ok(slot),
             Err(_) if !may_exceed => Err(Fault::with_detail(
                 FaultKind::Unresponsive,
@@ -162,17 +163,27 @@ impl Acquisition<'_> {
         if self.request.fenced && self.pool.lacks_standby.load(Ordering::Relaxed) {
             self.next_fence(session).await?;
         }
+
+        // These share a round trip with the try, so that a poll keeps its connection no longer.
+        let look = async {
+            let places = &self.pool.limit.places;
+            match self.is_waiting && places.is_look_due(self.key.id, clock::now()) {
+                true => Box::pin(self.observe_holders(session)).await,
+                false => Ok(()),
+            }
+        };
+        let prepare = async { tokio::try_join!(biased; session.set_ttl(lease.ttl()), look) };
         if blocking {
-            self.query(session.set_ttl(lease.ttl())).await?;
+            self.query(prepare).await?;
             return Box::pin(self.wait_on_server(session)).await;
         }
         let sent = clock::now();
         let pipeline = async {
-            tokio::try_join!(biased; session.set_ttl(lease.ttl()), session.try_lock(&self.key, self.request.shared))
+            tokio::try_join!(biased; prepare, session.try_lock(&self.key, self.request.shared))
         };
         Ok(match self.query(pipeline).await? {
-            ((), true) => Locked::Since(sent),
-            ((), false) => Locked::No,
+            (_, true) => Locked::Since(sent),
+            (_, false) => Locked::No,
         })
     }
 
@@ -201,7 +212,7 @@ impl Acquisition<'_> {
         Ok(Locked::Since(sent))
     }
 
-    /// Completes when another request needs the connection, a newer wait needs the place, or a writer's
+    /// Completes when another request needs the connection, another wait needs the place, or a writer's
     /// statement outlasts its ordinary limit. A writer stays while it keeps readers out and blocks nothing else.
     async fn must_leave(
         &self,
@@ -216,7 +227,7 @@ impl Acquisition<'_> {
             let now = clock::now();
             let lasted = now.since(began);
             let successor = match !has_stayed && self.waited() >= LONG_WAIT {
-                true => limit.places.successor(self.began, now),
+                true => self.find_successor().await,
                 false => None,
             };
             let is_needed = lasted >= LONG_WAIT && limit.has_queue();
@@ -238,6 +249,27 @@ impl Acquisition<'_> {
                 return Ok(());
             }
         }
+    }
+
+    /// Picks the waiter that displaces this one, after a look at whether this lock has moved.
+    async fn find_successor(&self) -> Option<Successor> {
+        let places = &self.pool.limit.places;
+        if !places.is_challenged(self.key.id, clock::now()) {
+            return None;
+        }
+
+        // Without that look, there is no evidence against this wait.
+        let look = |other: Arc<Session>| async move { self.observe_holders(&other).await };
+        self.pool.inspect(look).await.ok()?;
+        places.successor(self.key.id, clock::now())
+    }
+
+    async fn observe_holders(&self, session: &Session) -> Result<(), Fault> {
+        if let Some(holders) = session.holder_pids(self.key.id).await? {
+            let places = &self.pool.limit.places;
+            places.observe(self.key.id, holders, clock::now());
+        }
+        Ok(())
     }
 
     /// Asks through a second connection, which a waiting process keeps only if another request wants one.
@@ -274,6 +306,7 @@ impl Acquisition<'_> {
         LockState {
             pool: Arc::clone(self.pool),
             session,
+            caller: self.pending.caller.clone(),
             id: self.key.id,
             shared: request.shared,
             resource: request.key.resource(),
