@@ -94,6 +94,12 @@ impl Guard {
         Held { state }
     }
 
+    /// As [`Locks::take_notices`](super::Locks::take_notices).
+    #[doc(hidden)]
+    pub fn take_notices(&self) -> Vec<String> {
+        self.state.pool.take_notices()
+    }
+
     /// Duplicates the connection's socket, for a process that must outlive this one.
     ///
     /// The server holds the lock until it is released or the last duplicate is closed. A supervisor

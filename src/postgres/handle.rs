@@ -21,6 +21,7 @@ use crate::telemetry::Stats;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tokio_postgres::NoTls;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
@@ -98,6 +99,12 @@ impl Locks {
     /// Returns the counters of this handle and its clones.
     pub fn stats(&self) -> Stats {
         self.pool.telemetry.stats()
+    }
+
+    /// The warnings about the deployment since the previous call, which `tracing` gets too.
+    #[doc(hidden)]
+    pub fn take_notices(&self) -> Vec<String> {
+        self.pool.take_notices()
     }
 
     /// Refuses new locks, ends all waits, and waits up to `at_most` for releases in flight.
@@ -236,6 +243,7 @@ impl Builder {
             tls: tls.into(),
             worker: Worker::default(),
             quarantine: Quarantine::default(),
+            pooler: OnceCell::new(),
         };
         if let Some(limit) = self.connect_timeout {
             connector.config.connect_timeout(limit);

@@ -32,8 +32,9 @@
 //! Names map to the same numbers as in sqlx's `PgAdvisoryLock`. [`Key::number`] returns the number
 //! for other clients to pass to `pg_advisory_lock`.
 //!
-//! Connection poolers are detected and refused. [`barriers`] makes a repeated or stale write
-//! harmless, with either kind of lock.
+//! Connect directly: behind a pooler in transaction mode, two clients can hold one lock, and not
+//! every such pooler is detected. [`barriers`] makes a repeated or stale write harmless, with either
+//! kind of lock.
 
 mod acquire;
 pub mod barriers;

@@ -11,7 +11,7 @@ use super::limit::{Limit, Slot};
 use super::locked;
 use super::logins::Logins;
 use super::queue::WaitQueues;
-use super::session::{Holder, RESPONSE_TIMEOUT, Session};
+use super::session::{Holder, Path, RESPONSE_TIMEOUT, Session};
 use super::state::LockState;
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
@@ -173,6 +173,14 @@ impl Pool {
         }
     }
 
+    /// In a forked child there are none, and their mutex may be locked for ever.
+    pub(super) fn take_notices(&self) -> Vec<String> {
+        match self.is_forked() {
+            true => Vec::new(),
+            false => self.telemetry.take_notices(),
+        }
+    }
+
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.thread.runtime().spawn(task);
     }
@@ -256,6 +264,14 @@ impl Pool {
             self.limit
                 .set_default(session.max_connections, session.unreserved_connections);
         }
+        if session.path == Path::Pooled {
+            self.telemetry.notice(format!(
+                "{} is a connection pooler: unless it is in session mode, two clients can hold one \
+                 lock, and transaction mode is not always detected; prefer a direct connection",
+                self.address
+            ));
+        }
+
         *locked(&session.slot) = Some(slot);
         let mut shortest = locked(&self.connect_time);
         *shortest = Some(shortest.unwrap_or(took).min(took));

@@ -71,6 +71,8 @@ pub(super) enum Path {
     Direct,
     /// Through a proxy or NAT, so the server's TCP timeouts may not apply to our connection.
     Proxied,
+    /// Through a pooler that repeats startup options with `SET`, which is a proxy too.
+    Pooled,
 }
 
 /// A session that holds a lock, as the server reports it.
@@ -164,7 +166,7 @@ impl Session {
         match self.path {
             Path::UnixSocket => true,
             Path::Direct => locked(&self.tcp_timeouts).1,
-            Path::Proxied => false,
+            Path::Proxied | Path::Pooled => false,
         }
     }
 

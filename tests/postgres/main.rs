@@ -19,6 +19,7 @@ mod loss;
 mod operations;
 mod partition;
 mod pool;
+mod poolers;
 mod refused;
 mod restarts;
 mod standby;

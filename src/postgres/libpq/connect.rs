@@ -1,6 +1,7 @@
 //! Opens sessions, and refuses servers on which a session lock would be unsafe.
 
 use super::config::password_from_file;
+use super::pooler::{self, Verdict};
 use super::transport::{Handshake, Target, first_success};
 use super::worker::Worker;
 use crate::config::Credentials;
@@ -16,6 +17,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, FromSqlOwned};
@@ -29,9 +31,14 @@ const MIN_VERSION: i32 = 130_000;
 /// Defaults meant for ordinary sessions must not interrupt a wait or lose a fencing token.
 const STARTUP_OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c synchronous_commit=on -c client_min_messages=warning";
 
-/// Not every supported version has these settings, so they cannot be startup options.
-const DISABLE_TIMEOUTS: &str = "SELECT set_config(name, '0', false) \
-    FROM pg_catalog.pg_settings WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
+/// Not every supported version has these timeouts, so they cannot be startup options.
+///
+/// The same scan of `pg_settings` shows whether a startup option arrived as one. Its source is
+/// `session` if a pooler has repeated it with `SET`. The view omits custom settings such as the nonce.
+const DISABLE_TIMEOUTS: &str = "SELECT bool_or(name = 'client_min_messages' AND source = 'client'), \
+    count(CASE WHEN name <> 'client_min_messages' THEN set_config(name, '0', false) END) \
+    FROM pg_catalog.pg_settings \
+    WHERE name IN ('client_min_messages', 'idle_session_timeout', 'transaction_timeout')";
 
 /// Makes the server notice a waiter that has disconnected. Fails on some platforms.
 const CHECK_CLIENT: &str = "SELECT set_config(name, '1s', false) \
@@ -53,6 +60,9 @@ pub(crate) struct Connector {
     pub(crate) tls: Arc<dyn Handshake>,
     pub(crate) worker: Worker,
     pub(crate) quarantine: Quarantine,
+    /// The verdict on a pooler, once a session has come through one. It is final, because a second
+    /// probe could pass by chance.
+    pub(crate) pooler: OnceCell<Verdict>,
 }
 
 impl Connector {
@@ -119,6 +129,15 @@ impl Connector {
         let nonce = uuid::Uuid::new_v4().simple().to_string();
         let mut session = self.log_in(target, login, &nonce).await?;
         with_timeout(RESPONSE_TIMEOUT, self.prepare(&mut session, &nonce)).await?;
+
+        // No session reaches a request before the verdict, so none sends a lock or an unlock.
+        if session.path == Path::Pooled {
+            let second = self.log_in(session.target.clone(), login, &nonce);
+            let probe = || pooler::probe(&session, second);
+            if let Verdict::TransactionMode(fault) = self.pooler.get_or_try_init(probe).await? {
+                return Err(fault.clone());
+            }
+        }
         Ok(session)
     }
 
@@ -205,14 +224,14 @@ impl Connector {
         let local = session.socket.local_addr().map_err(from_io)?.as_socket();
         let seen = column::<Option<_>>(&row, "client_ip")?.zip(column(&row, "client_port")?);
         session.path = path(local, seen);
-        let (role, database, has_plpgsql, prepared, _optional, required) = tokio::join!(
+        let (role, database, has_plpgsql, prepared, _optional, has_own_options) = tokio::join!(
             biased;
             optional(session, ROLE_LIMIT, column(&row, "shows_roles")?),
             optional(session, DATABASE_LIMIT, column(&row, "shows_databases")?),
             optional(session, HAS_PLPGSQL, column(&row, "knows_plpgsql")?),
             session.prepare(),
             session.client.batch_execute(CHECK_CLIENT),
-            session.client.batch_execute(DISABLE_TIMEOUTS),
+            session.client.query_typed_one(DISABLE_TIMEOUTS, &[]),
         );
         let server: i32 = column(&row, "max_connections")?;
         // No limit is stored as -1.
@@ -222,7 +241,12 @@ impl Connector {
         session.unreserved_connections = usize::try_from(unreserved).unwrap_or(0);
         session.has_plpgsql = has_plpgsql == Some(true);
         session.prepared = prepared?;
-        required.map_err(from_postgres)
+
+        let has_own_options = has_own_options.and_then(|row| row.try_get::<_, bool>(0));
+        if !has_own_options.map_err(from_postgres)? {
+            session.path = Path::Pooled;
+        }
+        Ok(())
     }
 }
 
