@@ -31,6 +31,8 @@ pub(crate) struct Request {
     at_most_once: bool,
     /// Whether the request is a candidacy in an election.
     campaign: bool,
+    /// The task or thread that starts the acquisition.
+    caller: usize,
 }
 
 impl Request {
@@ -86,6 +88,9 @@ impl Request {
             (Locks::Redlock(redlock), resources) => redlock.lock_all(resources).into(),
             _ => return Err(Failure::needs_redis("locking several resources")),
         };
+        if let Lock::Postgres(postgres) = lock {
+            lock = postgres.caller(self.caller).into();
+        }
         if !self.watchdog {
             let Lock::Redlock(redis) = lock else {
                 return Err(Failure::needs_redis("watchdog=False"));

@@ -1,7 +1,9 @@
 """The options of a lock."""
 
+import asyncio
 import inspect
 import re
+import threading
 from collections.abc import Callable, Iterable
 from datetime import time, timedelta
 from typing import Literal, TypedDict, get_args
@@ -120,6 +122,14 @@ class Request:
     def __str__(self) -> str:
         more = len(self.names) - 1
         return f"{self.names[0]!r:.200}" + (f" and {more} more" if more else "")
+
+    @property
+    def caller(self) -> int:
+        """The running task or thread. On PostgreSQL, its nested locks get a connection first."""
+        try:
+            return id(asyncio.current_task())
+        except RuntimeError:
+            return threading.get_ident()
 
 
 def _offset(offset: Duration | time | str | None) -> timedelta | None:
