@@ -107,7 +107,9 @@ async fn postgres(
             }
         },
     };
-    Ok(Locks::Postgres(locks?))
+    let locks = Locks::Postgres(locks?);
+    session::print_early_notices(&locks);
+    Ok(locks)
 }
 
 /// Configures a PostgreSQL client, rejecting Redis-only options.

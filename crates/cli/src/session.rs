@@ -189,9 +189,8 @@ pub(crate) async fn connect_to(
         .connect_timeout(settings.connect_timeout().min(bound))
         .connect()
         .await;
-    // A blocked standard error must not use up the wait. The notices then come at the end.
-    if let Some(redlock) = connected.as_ref().ok().filter(|_| is_stderr_ready()) {
-        print_notices(redlock);
+    if let Ok(redlock) = &connected {
+        print_early_notices(&Locks::Redlock(redlock.clone()));
     }
     connected.map_err(|error| {
         let lines = settings.lines_of_masters(&error.to_string());
@@ -232,8 +231,13 @@ pub(crate) async fn close_any(locks: &Locks) {
     if locks.close(DRAIN_TIMEOUT).await.is_repairing() {
         let _remaining = locks.close(REPAIR_TIMEOUT).await;
     }
-    if let Locks::Redlock(redlock) = locks {
-        print_notices(redlock);
+    print_notices(locks);
+}
+
+/// A blocked standard error must not use up the wait. The notices then come at the end.
+pub(crate) fn print_early_notices(locks: &Locks) {
+    if is_stderr_ready() {
+        print_notices(locks);
     }
 }
 
@@ -245,8 +249,14 @@ fn is_stderr_ready() -> bool {
     ) == Ok(1)
 }
 
-fn print_notices(redlock: &Redlock) {
-    for notice in redlock.take_notices() {
+fn print_notices(locks: &Locks) {
+    let notices = match locks {
+        Locks::Redlock(redlock) => redlock.take_notices(),
+        #[cfg(feature = "postgres")]
+        Locks::Postgres(postgres) => postgres.take_notices(),
+        _ => Vec::new(),
+    };
+    for notice in notices {
         render::complain(&notice);
     }
 }

@@ -92,6 +92,7 @@ impl Guard {
     fn take_notices(&self) -> Vec<String> {
         match &*self.inner {
             any::Guard::Redlock(guard) => guard.take_notices().iter().map(with_arguments).collect(),
+            any::Guard::Postgres(guard) => guard.take_notices(),
             _ => Vec::new(),
         }
     }

@@ -251,3 +251,19 @@ fn forward(mut from: TcpStream, mut to: TcpStream) {
     drop(std::io::copy(&mut from, &mut to));
     drop(to.shutdown(Shutdown::Write));
 }
+
+#[test]
+#[ignore = "needs postgres"]
+fn a_pooler_that_repeats_startup_options_is_warned_of_once() {
+    // The client's first query calls this function, which repeats an option as such a pooler does.
+    let function = "CREATE FUNCTION pg_control_system(OUT system_identifier bigint) LANGUAGE sql \
+                    AS 'SET client_min_messages = warning; SELECT 0::bigint'";
+    let database = Postgres::shared().database();
+    database.sql(function).unwrap();
+
+    let options = "options=-csearch_path%3Dpublic%2Cpg_catalog";
+    let pooled = on_urls(&[format!("{}?{options}", database.url())]);
+    let said = output(pooled, run("job", &["true"]));
+    let warnings = said.expect(0).err.matches("is a connection pooler");
+    assert_eq!(warnings.count(), 1, "{said:?}");
+}
