@@ -1,4 +1,4 @@
-//! A pooler that repeats each client's startup options with `SET`, as PgDog does.
+//! A pooler that repeats each client's startup options with `SET`.
 
 use std::collections::VecDeque;
 use std::io;
