@@ -17,7 +17,7 @@ use crate::master::{Fault, FaultKind, Key, Script, raise, spread};
 use crate::quorum::wait::waiter::{Refused, slow_masters};
 use crate::quorum::{
     AcquireOutcome, AcquireRound, Attempt, Extension, Fanout, Fence, FencedRound, Members, Moment,
-    Standing, Transmit, Vote,
+    Standing, Tally, Transmit, Vote,
 };
 use crate::telemetry::Votes;
 use std::sync::Arc;
@@ -104,6 +104,7 @@ impl Run {
         match (self.phase, cx.links.is_lagging(self.requests.timeout, now)) {
             (Phase::New, true) => {
                 self.phase = Phase::RollCall;
+
                 // It is a write, so that a demoted primary refuses it and its socket is replaced.
                 for master in cx.links.voters(now).iter() {
                     let write = Command::one(Script::RollCall.eval(self.claim.keys.iter().take(1)));
@@ -121,6 +122,8 @@ impl Run {
                     counters.intact = counters.intact.without(replaced);
                     self.incomplete |= !replaced.is_empty();
                 }
+
+                // The vote's timeout and validity count from now, not from the roll call.
                 self.attempt = new_attempt(&self.request, self.counters, cx, now);
                 self.began = now;
                 self.open_vote(cx, now);
@@ -131,6 +134,7 @@ impl Run {
 
     fn open_vote(&mut self, cx: &mut Context, now: Moment) {
         self.phase = Phase::Voting;
+
         // A master whose fencing counter is lost still gets the key, although its grant does not
         // count. But if too few counters are intact for a quorum, it is not asked.
         let countable = self
@@ -147,6 +151,7 @@ impl Run {
                 self.exclude(master, fault, now);
             }
         }
+
         if self.request.fanout == Fanout::ProbeFirst
             && let Some(master) = cx.links.probe_target(self.claim.keys.first(), now)
         {
@@ -164,6 +169,7 @@ impl Run {
         {
             return false;
         }
+
         let responsive = cx.links.matching(Link::is_responsive);
         let slow = slow_masters(responsive, &cx.links.latencies());
         (0..tally.masters()).all(|master| tally.has_voted(master) || slow.contains(master))
@@ -214,7 +220,8 @@ impl Run {
 
     fn transmit(&mut self, cx: &mut Context, now: Moment) {
         while let Some(transmit) = self.attempt.poll_transmit(now) {
-            let (keys, token) = (&self.claim.keys, &self.claim.token);
+            let keys = &self.claim.keys;
+            let token = &self.claim.token;
             let (master, command) = match transmit {
                 Transmit::Set(masters) => {
                     masters
@@ -242,6 +249,7 @@ impl Run {
         if let Err(fault) = cx.links.check_voter(master, now) {
             return self.exclude(master, fault, now);
         }
+
         let command = Command::Acquire {
             claim: Arc::clone(&self.claim),
             ttl_ms: self.request.lease.ttl_ms(),
@@ -282,6 +290,7 @@ impl Run {
             {
                 self.exclude(master, fault, now);
             }
+            // The key may have been set, so this master is part of any rollback.
             Err(fault) => {
                 if fault.kind() == FaultKind::NotAdmitted {
                     cx.events.push_back(Event::Recheck(master));
@@ -318,13 +327,16 @@ impl Run {
         if self.caller.is_none() || !Revalidation::is_needed(now.since(self.began), cx) {
             return Ok(outcome);
         }
-        let (request, granted) = (&self.request, self.attempt.tally().granted());
+
+        let request = &self.request;
+        let granted = self.attempt.tally().granted();
         let round = self.revalidation.get_or_insert_with(|| {
-            let end = valid_until.minus(request.min_validity);
-            let end = end.min(request.deadline.unwrap_or(Moment::MAX));
+            let usable_until = valid_until.minus(request.min_validity);
+            let end = usable_until.min(request.deadline.unwrap_or(Moment::MAX));
             let lock = (&self.claim, &request.lease);
             Revalidation::begin(lock, granted, end, &mut self.requests, cx, now).into()
         });
+
         match round.succeeded(now).ok_or(round.deadline())? {
             true => Ok(outcome),
             false => Ok(AcquireOutcome::TooSlow),
@@ -341,7 +353,9 @@ impl Run {
     }
 
     fn grant(&mut self, valid_until: Moment, cx: &mut Context, now: Moment) -> AttemptResult {
-        let (request, claim, round) = (&self.request, &self.claim, self.attempt.fencing());
+        let request = &self.request;
+        let claim = &self.claim;
+        let round = self.attempt.fencing();
         let fences = round.and_then(FencedRound::fences).unwrap_or_default();
         let mut lock = cx.locks.create(request, claim, valid_until, fences, now);
         lock.readers = self.readers;
@@ -349,12 +363,14 @@ impl Run {
             lock.fence_may_repeat = self.counters.is_some_and(|counters| counters.may_repeat);
             lock.set_fence_durability(round.durability());
         }
+
         if request.label.is_some() {
             cx.sync_record(claim);
         }
         let lock = Arc::new(lock);
         cx.watchdog.schedule(&lock, now);
         self.lock = Some(Arc::clone(&lock));
+
         let votes = Votes {
             granted: self.attempt.tally().granted(),
             denied: self.attempt.tally().denied(),
@@ -374,10 +390,12 @@ impl Run {
                 catch_up.handle_missed_grant(self.request.lease.ttl(), now);
             }
         }
+
         let Some(round) = self.attempt.fencing() else {
             return (self.requests.unanswered > 0).then_some(Moment::MAX);
         };
         lock.set_fence_durability(round.durability());
+
         let timeout_at = self.attempt.deadline();
         if now < timeout_at && !round.due_spreads(Moment::MAX).is_empty() {
             return Some(timeout_at);
@@ -398,41 +416,15 @@ impl Run {
         !self.conflicts.is_empty() || self.faults.iter().any(is_short_lived)
     }
 
+    /// Rolls the attempt back, and describes the refusal for the caller.
     fn refuse(&mut self, outcome: AcquireOutcome, cx: &mut Context, now: Moment) -> AttemptResult {
         cx.roll_back(&self.claim, self.attempt.to_roll_back(), now);
+
         let tally = *self.attempt.tally();
-        let timed_out = matches!(outcome, AcquireOutcome::TimedOut | AcquireOutcome::TooSlow);
-        let mut answers = answers(&tally, &self.faults, timed_out);
-        if self.phase == Phase::RollCall {
-            self.report_roll_call_failures(&mut answers, cx, now);
-        } else if now >= self.request.end() {
-            self.report_states(&mut answers, cx, now);
-        }
-        if let Some(round) = self.attempt.fencing() {
-            for master in round.raise_refused().iter() {
-                answers[master] = Answer::Denied;
-            }
-            for master in round.raise_failed().iter() {
-                answers[master] = failure(master, &self.faults, timed_out);
-            }
-        }
-        let prevents_quorum = |kind| {
-            let failed = self.faults.iter().filter(|(_, fault)| fault.kind() == kind);
-            failed.count() > tally.masters() - tally.quorum()
-        };
-        let unreachable = tally.is_unreachable() || timed_out && tally.is_unreachable_at_timeout();
-        let is_denial = |answer: &Answer| matches!(answer, Answer::Denied);
-        let kind = if outcome == AcquireOutcome::TooSlow {
-            ErrorKind::TooSlow
-        } else if prevents_quorum(FaultKind::BadMarker) {
-            ErrorKind::BadConfiguration
-        } else if prevents_quorum(FaultKind::WrongType) {
-            ErrorKind::NotALock
-        } else if unreachable || !answers.iter().any(is_denial) {
-            ErrorKind::Unreachable
-        } else {
-            ErrorKind::Held
-        };
+        let answers = self.refusal_answers(outcome, cx, now);
+        let kind = self.error_kind(outcome, &tally, &answers);
+
+        // A waiter must not take a refusal that proves no outage for the cause of its wait.
         let outcome = match (outcome, kind) {
             (AcquireOutcome::Refused, ErrorKind::Unreachable)
                 if self.is_inconclusive(&answers, cx, now) =>
@@ -441,6 +433,7 @@ impl Run {
             }
             _ => outcome,
         };
+
         let summary = Refused {
             outcome,
             held: kind == ErrorKind::Held,
@@ -462,6 +455,57 @@ impl Run {
             incomplete: self.incomplete,
         }))
     }
+
+    /// What the error of a refused attempt says about each master.
+    fn refusal_answers(&self, outcome: AcquireOutcome, cx: &Context, now: Moment) -> Vec<Answer> {
+        let timed_out = is_timeout(outcome);
+        let mut answers = answers(self.attempt.tally(), &self.faults, timed_out);
+        if self.phase == Phase::RollCall {
+            self.report_roll_call_failures(&mut answers, cx, now);
+        } else if now >= self.request.end() {
+            self.report_states(&mut answers, cx, now);
+        }
+
+        // The tally has only the first round of a fenced attempt, which these masters granted.
+        if let Some(round) = self.attempt.fencing() {
+            for master in round.raise_refused().iter() {
+                answers[master] = Answer::Denied;
+            }
+            for master in round.raise_failed().iter() {
+                answers[master] = failure(master, &self.faults, timed_out);
+            }
+        }
+        answers
+    }
+
+    /// Names the cause of a refusal. The lock is reported as held only if some master denied it, and
+    /// failures alone did not prevent a quorum.
+    fn error_kind(&self, outcome: AcquireOutcome, tally: &Tally, answers: &[Answer]) -> ErrorKind {
+        let prevents_quorum = |kind| {
+            let failed = self.faults.iter().filter(|(_, fault)| fault.kind() == kind);
+            failed.count() > tally.masters() - tally.quorum()
+        };
+        let unreachable =
+            tally.is_unreachable() || is_timeout(outcome) && tally.is_unreachable_at_timeout();
+        let is_denial = |answer: &Answer| matches!(answer, Answer::Denied);
+
+        if outcome == AcquireOutcome::TooSlow {
+            ErrorKind::TooSlow
+        } else if prevents_quorum(FaultKind::BadMarker) {
+            ErrorKind::BadConfiguration
+        } else if prevents_quorum(FaultKind::WrongType) {
+            ErrorKind::NotALock
+        } else if unreachable || !answers.iter().any(is_denial) {
+            ErrorKind::Unreachable
+        } else {
+            ErrorKind::Held
+        }
+    }
+}
+
+/// Whether the masters that have not replied count as failed.
+fn is_timeout(outcome: AcquireOutcome) -> bool {
+    matches!(outcome, AcquireOutcome::TimedOut | AcquireOutcome::TooSlow)
 }
 
 fn new_attempt(
@@ -470,8 +514,11 @@ fn new_attempt(
     cx: &Context,
     now: Moment,
 ) -> Attempt {
-    let (quorum_config, lease) = (&cx.quorum_config, &request.lease);
-    let (validity, deadline) = (request.min_validity, request.deadline);
+    let quorum_config = &cx.quorum_config;
+    let lease = &request.lease;
+    let validity = request.min_validity;
+    let deadline = request.deadline;
+
     match counters {
         Some(Counters { intact, floor, .. }) => {
             let keys = request.keys.len();
@@ -523,12 +570,14 @@ impl Operation for Run {
         if self.caller.is_some() && self.claim.is_ended() {
             return None;
         }
+
         if self.phase != Phase::Voting && self.attempt.outcome().is_none() {
             self.prepare(cx, now);
         }
         if self.phase == Phase::Voting {
             self.transmit(cx, now);
         }
+
         let skipped = || {
             self.can_skip_slow_masters(cx)
                 .then_some(AcquireOutcome::Refused)
@@ -540,6 +589,8 @@ impl Operation for Run {
             Ok(outcome) => outcome,
             Err(deadline) => return Some(deadline),
         };
+
+        // The caller is answered once. Later polls only follow up a grant.
         if let Some(caller) = self.caller.take() {
             self.record_duration(outcome, cx, now);
             let result = match outcome {

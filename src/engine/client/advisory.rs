@@ -44,9 +44,11 @@ impl Run {
     }
 
     pub(super) fn update_queue(id: Id, update: QueueUpdate, cx: &mut Context, now: Moment) -> Self {
-        let (feature, entry) = (DisabledFeature::FairWaiting, &update.entry);
+        let feature = DisabledFeature::FairWaiting;
+        let entry = &update.entry;
         entry.is_submitted.store(false, Ordering::Relaxed);
         let mut run = Self::new(id, feature, cx.advisory_deadline(now).max(update.deadline));
+
         // A new handle must choose the same master as the others, even if that one connects last.
         let usable = cx
             .links
@@ -56,12 +58,15 @@ impl Run {
             update.mailbox.post(WaiterEvent::Queued(Position::Unknown));
             return run;
         };
+
         let before = std::mem::replace(&mut *lock(&entry.joined), chosen.all);
         // Update the chosen masters, and leave the queues of those that are no longer chosen.
         let concerned = |master: &usize| before.contains(*master) || chosen.all.contains(*master);
+
         // Places are renewed on a timer, without backpressure. Thousands of waiters would fill the
         // connections and keep extensions out, so they go without a place instead.
-        let (limit, mut skipped) = (cx.high_water_mark(now) * 3 / 2, Members::NONE);
+        let limit = cx.high_water_mark(now) * 3 / 2;
+        let mut skipped = Members::NONE;
         for master in usable.iter().filter(concerned) {
             // A waiter that cannot be notified of its turn would hold up everyone behind it.
             let change = match lock(&cx.advisory.wake_ups)[master] {
@@ -79,6 +84,7 @@ impl Run {
             let cmd = queue::update(&entry.key, &entry.id, change);
             run.send(&mut cx.links[master], Command::one(cmd));
         }
+
         run.queue = Some((update, chosen));
         skipped.iter().for_each(|master| run.post(master, None, cx));
         run

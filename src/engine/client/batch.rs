@@ -298,11 +298,14 @@ impl Request {
     ) -> RivalVerdict {
         let verdict = match self.check() {
             None => RivalVerdict::NoRival,
-            Some(own) if passed.is_none_or(|it| it.marker != own.marker) => RivalVerdict::Promoted,
+            Some(own) if passed.is_none_or(|passed| passed.marker != own.marker) => {
+                RivalVerdict::Promoted
+            }
             Some(own) => own.links.as_ref().map_or(RivalVerdict::NoRival, |links| {
-                survey.map_or(RivalVerdict::Promoted, |it| links.judge(it, offset))
+                survey.map_or(RivalVerdict::Promoted, |survey| links.judge(survey, offset))
             }),
         };
+
         let lacks_majority =
             || self.needs_confirmation() && !survey.is_none_or(Survey::is_majority);
         match verdict {
@@ -317,6 +320,7 @@ impl Request {
 
     fn encode(&self, server: DeleteCommand, out: &mut Vec<Cmd>) {
         let cmd = match &self.command {
+            // It has already run, and joins this batch only for the checks.
             _ if self.held.is_some() => return,
             Command::Acquire { claim, ttl_ms, .. } => match self.is_floored() {
                 true => acquire_floored(&claim.keys, &claim.token, *ttl_ms),
@@ -379,10 +383,11 @@ enum Segment {
 
 impl Encoded {
     pub(super) fn new(requests: &[Request], link: &Link) -> Self {
-        let (server, group) = (link.delete_command, &link.group);
+        let server = link.delete_command;
         let mut pipeline = Pipeline::with_capacity(requests.len());
         let mut layout = Vec::with_capacity(requests.len());
         let mut commands = Vec::new();
+
         let are_alike =
             |a: &Request, b: &Request| a.may_merge() && b.may_merge() && a.section() == b.section();
         let runs = requests.chunk_by(are_alike);
@@ -399,6 +404,7 @@ impl Encoded {
                 }
                 continue;
             }
+
             // With a script for deletes, each of these requests is one command.
             let encode = |request: &Request| {
                 request.encode(DeleteCommand::Script, &mut commands);
@@ -412,25 +418,16 @@ impl Encoded {
                 });
             }
         }
-        let confirmed = requests
-            .iter()
-            .filter(|request| request.needs_confirmation());
-        let timeout = group
-            .confirms()
-            .then(|| confirmed.filter_map(|request| request.timeout).max());
+
+        // The checks come last, since they must vouch for everything before them.
         let check = requests.iter().rev().find_map(Request::check);
-        let confirmation = timeout
-            .flatten()
-            .and_then(|timeout| group.confirmation(timeout));
-        let confirmation = confirmation.map(|it| match link.lists_links {
-            true => it.listing_links(check.is_some_and(|check| check.links.is_some())),
-            false => it,
-        });
+        let confirmation = confirmation_for(requests, check, link);
         for cmd in (confirmation.iter().flat_map(Confirmation::commands))
             .chain(check.iter().flat_map(|check| check.marker.commands()))
         {
             pipeline.add_command(cmd);
         }
+
         Self {
             pipeline,
             layout,
@@ -447,23 +444,32 @@ impl Encoded {
         mut values: Vec<Value>,
         mut complete: impl FnMut(Request, Option<Result<Value, Fault>>),
     ) -> Option<Fault> {
+        // The checks take their replies off the end, in the reverse order of `new`.
         let check = requests.iter().rev().find_map(Request::check);
         let passed = check
             .filter(|check| check.marker.verify(&mut values))
             .cloned();
-        let confirmed = self.confirmation.as_ref().map(|it| it.verify(&mut values));
+        let confirmed = self
+            .confirmation
+            .as_ref()
+            .map(|confirmation| confirmation.verify(&mut values));
         let (survey, unconfirmed) = match confirmed.unwrap_or(Ok(None)) {
             Ok(survey) => (survey, None),
             Err(fault) => (None, Some(fault)),
         };
-        let offset = survey.as_ref().map_or(u64::MAX, |it| it.before.offset);
-        let mut complete = |mut request: Request, result: Option<Result<Value, Fault>>| {
-            let (earlier, rounds) = request
+        let offset = survey
+            .as_ref()
+            .map_or(u64::MAX, |survey| survey.before.offset);
+
+        let mut finish = |mut request: Request, result: Option<Result<Value, Fault>>| {
+            // A held reply is judged at its earlier offset, unless `update_check` has cleared that.
+            let (held_offset, rounds) = request
                 .held
                 .take()
                 .map_or((None, 1), |held| (held.offset, held.rounds + 1));
-            let offset = earlier.unwrap_or(offset);
+            let offset = held_offset.unwrap_or(offset);
             let verdict = request.judge(passed.as_deref(), survey.as_ref(), offset);
+
             let result = result.and_then(|result| match (&unconfirmed, verdict) {
                 _ if result.is_err() => Some(result),
                 (Some(fault), _) if request.needs_confirmation() => Some(Err(fault.clone())),
@@ -483,7 +489,9 @@ impl Encoded {
             });
             complete(request, result);
         };
-        let (mut requests, mut values) = (requests.into_iter(), values.into_iter());
+
+        let mut requests = requests.into_iter();
+        let mut values = values.into_iter();
         for segment in &self.layout {
             match *segment {
                 Segment::Single(commands) => {
@@ -491,7 +499,7 @@ impl Encoded {
                         break;
                     };
                     let result = request.decode(values.by_ref().take(commands));
-                    complete(request, Some(result));
+                    finish(request, Some(result));
                 }
                 Segment::Merged(count) => {
                     let mut results = match values.next() {
@@ -502,11 +510,33 @@ impl Encoded {
                     };
                     for request in requests.by_ref().take(count) {
                         let result = results.as_mut().map(|results| into_result(results.next()));
-                        complete(request, result);
+                        finish(request, result);
                     }
                 }
             }
         }
         unconfirmed
     }
+}
+
+/// The confirmation that ends a batch, if its master and any of its requests need one. Its timeout
+/// follows the longest of those requests.
+fn confirmation_for(
+    requests: &[Request],
+    check: Option<&Arc<AdmissionCheck>>,
+    link: &Link,
+) -> Option<Confirmation> {
+    if !link.group.confirms() {
+        return None;
+    }
+
+    let confirmed = requests
+        .iter()
+        .filter(|request| request.needs_confirmation());
+    let timeout = confirmed.filter_map(|request| request.timeout).max()?;
+    let confirmation = link.group.confirmation(timeout)?;
+    Some(match link.lists_links {
+        true => confirmation.listing_links(check.is_some_and(|check| check.links.is_some())),
+        false => confirmation,
+    })
 }

@@ -244,6 +244,8 @@ impl Link {
         if let Err(fault) = self.check(replay) {
             return self.complete(request, Err(fault));
         }
+
+        // A key of our own that is still to be deleted would deny this SET.
         if let Command::Acquire { claim, .. } = &request.command {
             self.cleanup
                 .expedite(|delete| delete.claim.shares_a_key_with(claim));
@@ -262,6 +264,7 @@ impl Link {
         if let Status::Down(fault) = &self.status {
             report(&mut self.replies, &mut release, Err(fault.clone()));
         }
+
         claim.deleting.insert(self.index);
         let delete = Delete {
             claim: Arc::clone(claim),
@@ -312,6 +315,7 @@ impl Link {
         if self.is_up() && (!self.flushing || self.awaits_replicas()) {
             return None;
         }
+
         let mut requests =
             Vec::with_capacity(MAX_BATCH.min(self.queued.len() + self.cleanup.due()));
         while requests.len() < MAX_BATCH
@@ -321,9 +325,13 @@ impl Link {
         {
             requests.push(request);
         }
+
+        // The sort is stable, so each section keeps its order (invariant 1).
         if !requests.is_sorted_by_key(Request::section) {
             requests.sort_by_key(Request::section);
         }
+
+        // A full batch may have left requests behind.
         self.flushing = requests.len() == MAX_BATCH;
         (!requests.is_empty()).then_some(requests)
     }
@@ -371,6 +379,8 @@ impl Link {
         let sent = self.in_flight.pop_front()?;
         let took = now.since(sent.sent_at);
         self.latency.handle_reply(took);
+
+        // The reply that ends a stall is no sample of the usual round trip.
         match self.status {
             Status::Up => self.rtt.handle_round(took.min(sent.max_sample)),
             Status::Stalled => {
@@ -381,6 +391,7 @@ impl Link {
         }
         self.reopen_fault = None;
         self.expect_replies(now);
+
         let mut misdirected = None;
         let unconfirmed = sent
             .encoded
@@ -396,6 +407,7 @@ impl Link {
                         self.complete_delete(*id, result, sent.overlaps, now);
                     }
                     (Some(result), _) => self.complete(request, result),
+                    // Without a result, its reply is held or its shared script failed as a whole.
                     (None, _) if request.held.as_ref().is_some_and(|held| held.rounds > 1) => {
                         self.paused.push_back((now.plus(RECHECK_AFTER), request));
                     }
@@ -405,6 +417,7 @@ impl Link {
                     }),
                 }
             });
+
         if sent.encoded.confirmation.is_some() {
             self.unconfirmed = unconfirmed;
         }
@@ -415,7 +428,8 @@ impl Link {
     pub(crate) fn handle_handshake(&mut self, connected: Option<&Connected>) {
         self.run_id = connected.and_then(|connected| connected.identity.run_id.clone());
         if let Some(connected) = connected {
-            (self.floors, self.delete_command) = (connected.floors, connected.delete_command);
+            self.floors = connected.floors;
+            self.delete_command = connected.delete_command;
             self.lists_links = connected.lists_links;
         }
     }
@@ -432,9 +446,14 @@ impl Link {
             Status::Down(fault) => self.health.handle_unreachable(fault),
             Status::Starting | Status::Stalled | Status::Reconnecting(_) => {}
         }
+
         let was_up = self.is_up();
-        (self.status, self.wake) = (status.clone(), true);
-        (self.reopen_fault, self.silence, self.rtt) = Default::default();
+        self.status = status.clone();
+        self.wake = true;
+        self.reopen_fault = None;
+        self.silence = None;
+        self.rtt = RttEstimator::default();
+
         let (Status::Reconnecting(fault) | Status::Down(fault)) = &status else {
             self.connected_at = now;
             return;
@@ -442,9 +461,13 @@ impl Link {
         if was_up {
             self.disconnected_at = now;
         }
+
+        // An unanswered SET may still arrive on the old socket, even after its delete.
         let stranded = Vec::from_iter(self.unanswered_sets().map(Arc::downgrade));
         self.stranded.retain(|claim| claim.strong_count() > 0);
         self.stranded.extend(stranded);
+
+        // Take every request out. `replay` queues again those that may use the next socket.
         self.resume_paused(Moment::MAX);
         self.backlog = 0;
         let queued = mem::take(&mut self.queued);
@@ -462,6 +485,8 @@ impl Link {
             let has_run = request.held.is_some();
             self.replay(request, if has_run { &lost } else { fault }, has_run);
         }
+
+        // The deletes are kept, but a release does not wait for a master that is down.
         if let Status::Down(_) = status {
             for delete in self.cleanup.iter_mut() {
                 report(&mut self.replies, &mut delete.release, Err(fault.clone()));
@@ -533,7 +558,8 @@ impl Link {
 
     fn next_delete(&mut self) -> Option<Request> {
         let (id, delete) = self.cleanup.poll_transmit()?;
-        let (claim, notify) = (Arc::clone(&delete.claim), delete.notify);
+        let claim = Arc::clone(&delete.claim);
+        let notify = delete.notify;
         let request = Request {
             command: Command::Delete { claim, notify, id },
             // The cleanup queue knows who waits for it, and repeats it.
@@ -574,11 +600,13 @@ impl Link {
         {
             delete.fault = Some(Box::new(fault.clone()));
         }
+
         let safe =
             request.replay == Replay::Always || request.replay == Replay::IfNotRun && !may_have_run;
         if !safe || matches!(self.status, Status::Down(_)) {
             return self.complete(request, Err(fault.clone()));
         }
+
         // A request that itself makes the server close the connection is repeated only once.
         let replay = if may_have_run {
             Replay::IfNotRun
@@ -597,12 +625,15 @@ impl Link {
             // The task may have finished without this reply.
             return drop(responder.unbounded_send((self.index, result)));
         }
+
+        // A claim that does not know its holder record, such as an adopted one, learns it here.
         if let (Command::Record(claim), Ok(Value::BulkString(record))) = (&request.command, &result)
         {
             claim
                 .record
                 .get_or_init(|| String::from_utf8_lossy(record).into());
         }
+
         let mut reply = request.parse(result);
         match (&reply, &request.command) {
             (Reply::Acquired(Ok(_)), Command::Acquire { .. }) => self.health.handle_vote(),
@@ -613,6 +644,7 @@ impl Link {
             }
             _ => {}
         }
+
         match (&reply, request.claim()) {
             // A key of our own that the master refuses to delete is not another holder.
             (Reply::Acquired(Ok(Acquired::Denied { .. })), Some(claim)) => {
@@ -627,12 +659,14 @@ impl Link {
             }
             _ => {}
         }
+
         if let Reply::Acquired(Ok(_))
         | Reply::Extended(Ok(Extension::Extended | Extension::Foreign)) = reply
             && let Some(claim) = request.claim()
         {
             claim.current.insert(self.index);
         }
+
         if let ReplyTo::Operation(id) = request.reply_to {
             self.replies.push_back((id, reply));
         }
@@ -648,12 +682,15 @@ impl Link {
         let Some(delete) = self.cleanup.get_mut(id) else {
             return;
         };
+
         // Without a result, its shared script failed as a whole. Send it again on its own.
         let Some(result) = result else {
             delete.repeated = true;
             return self.cleanup.handle_inconclusive(id);
         };
-        let (claim, release) = (&delete.claim, &mut delete.release);
+
+        let claim = &delete.claim;
+        let release = &mut delete.release;
         match parse::delete(&result) {
             Ok(Deletion::Deleted) => {
                 // The reply is one plus the number of subscribers, so other handles are waiting.
@@ -669,6 +706,7 @@ impl Link {
                 let lost = delete.fault.take();
                 let reply = lost.map_or(Ok(deletion), |fault| parse::delete(&Err(*fault)));
                 report(&mut self.replies, release, reply);
+
                 // The key should have been there, so the delete may have overtaken its SET
                 // (invariant 3).
                 let expected = claim.granted.get().without(claim.deleted.get());

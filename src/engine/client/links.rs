@@ -184,7 +184,8 @@ impl Links {
     }
 
     pub(super) fn set_voters(&mut self, voters: Vec<Voter>, idle: bool) {
-        (self.voters, self.admission_idle) = (voters, idle);
+        self.voters = voters;
+        self.admission_idle = idle;
     }
 
     /// Serves first the master that the waiters for `key` probe, whose notification wakes them (R13).
@@ -228,6 +229,7 @@ impl Links {
         requests
             .iter_mut()
             .for_each(|request| request.update_check(check));
+
         let own = &self[master];
         let same = self.iter().find_map(|link| link.encoded(&requests, own));
         let encoded = same.unwrap_or_else(|| Arc::new(Encoded::new(&requests, own)));

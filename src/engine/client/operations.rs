@@ -112,7 +112,8 @@ impl Operations {
         now: Moment,
     ) {
         self.started += 1;
-        let (serial, slot) = (self.started, self.entries.vacant_key());
+        let serial = self.started;
+        let slot = self.entries.vacant_key();
         let id = Id { serial, slot };
         self.entries.insert(Entry {
             serial,
@@ -168,9 +169,11 @@ impl Operations {
         let Some(entry) = entry.filter(|entry| entry.serial == id.serial) else {
             return;
         };
+
         let operation = entry.running.operation();
         input(operation, cx);
         let next = operation.poll(cx, now);
+
         let deadline = next.unwrap_or(Moment::MAX);
         let previous = std::mem::replace(&mut entry.deadline, deadline);
         if previous != deadline && previous != Moment::MAX {
@@ -179,6 +182,7 @@ impl Operations {
         if previous != deadline && deadline != Moment::MAX {
             self.deadlines.insert((deadline, id));
         }
+
         if next.is_none() {
             self.entries.remove(id.slot);
             if self.entries.is_empty() && self.entries.capacity() > KEPT_CAPACITY {

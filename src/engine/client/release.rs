@@ -44,12 +44,16 @@ impl Run {
             connect_by: release.patient.then_some(connect_by),
             caller: Some(release.caller).filter(|caller| !caller.is_closed()),
         };
+
         cx.links.lead_with(run.claim.keys.first());
         let waiter = Some((id, run.timeout));
         for link in cx.links.iter_mut() {
             if run.lock.is_none() {
                 link.handle_release_by_token(&run.claim);
             }
+
+            // A master that was sent our SET may have the key, so its delete is queued even if it
+            // cannot be sent now.
             match link.check(Replay::Never) {
                 Err(fault) if !run.claim.written.get().contains(link.index) => {
                     run.record(link.index, Err(fault))
@@ -57,6 +61,7 @@ impl Run {
                 _ => link.delete(&run.claim, NotifyMode::Publish, waiter, now),
             }
         }
+
         cx.sync_record(&run.claim);
         run
     }
@@ -100,6 +105,7 @@ impl Operation for Run {
         {
             return None;
         }
+
         self.count_deleted();
         if let Some(outcome) = self.round.outcome() {
             let answers = match outcome {
@@ -113,6 +119,8 @@ impl Operation for Run {
             drop(self.caller.take()?.send((outcome, answers)));
             return None;
         }
+
+        // A patient release starts its timeout only once the masters have had time to connect.
         if let Some(connect_by) = self.connect_by {
             self.deadline = now.plus(self.timeout);
             if now < connect_by && !cx.links.is_reachable() {

@@ -62,12 +62,14 @@ impl Voter {
                 ),
             ),
             Verdict::Away => {
-                let of_group = |fault: &&Fault| {
+                // A group's own fault is more specific than the text below.
+                let is_of_group = |fault: &&Fault| {
                     matches!(fault.kind(), FaultKind::Unconfirmed | FaultKind::Redirected)
                 };
-                if let Some(fault) = self.fault.as_ref().filter(of_group) {
+                if let Some(fault) = self.fault.as_ref().filter(is_of_group) {
                     return Err(fault.clone());
                 }
+
                 let cause = self.fault.as_ref().map(|fault| format!(": {fault}"));
                 (
                     FaultKind::NotAdmitted,
