@@ -25,11 +25,12 @@ impl AdmissionDriver {
     ) -> Clearance {
         let asked = clock::now();
         let mut latest = self.latest_clearance.lock().await;
-        let answers = |it: &&Clearance| it.began > asked && it.sighting == sighting;
-        if let Some(shared) = latest.as_ref().filter(answers) {
+        let is_current = |latest: &&Clearance| latest.began > asked && latest.sighting == sighting;
+        if let Some(shared) = latest.as_ref().filter(is_current) {
             return shared.clone();
         }
-        let earlier = given.iter().chain(&*latest).max_by_key(|it| it.began);
+
+        let earlier = given.iter().chain(&*latest).max_by_key(|known| known.began);
         let mut clearance = Clearance::new(sighting, earlier, clock::now());
         if let Err(fault) = self.judge(&mut clearance).await {
             if let Known::Spoilt(InvalidMarker::OtherTtl(other)) = self.known() {
@@ -52,6 +53,8 @@ impl AdmissionDriver {
         if self.known() == Known::Unreadable {
             return before.map(drop);
         }
+
+        // Admission's own reading may be older than this call, so take another.
         let fresh = self.read_marker(MASTER, true).await;
         if fresh.is_err() {
             self.recheck_admission(MASTER);
@@ -60,8 +63,12 @@ impl AdmissionDriver {
         let fresh = fresh?;
         // What the caller knows of its server must not quarantine another.
         check_process(clearance, fresh.process(), fresh.process())?;
-        let (seen, mut earlier) = (fresh.observation(), clearance.judgement);
-        let marker = earlier.and_then(|it| it.marker_to_remember(&fresh.process(), clock::now()));
+
+        // Have admission read the marker again if it may be missing something that is known here.
+        let seen = fresh.observation();
+        let mut earlier = clearance.judgement;
+        let marker =
+            earlier.and_then(|judged| judged.marker_to_remember(&fresh.process(), clock::now()));
         let knows_of_a_loss = before.as_ref().is_ok_and(|(old, _)| records_a_loss(old));
         match before {
             // The caller outlives handles, and this one may treat a restarted server as new.
@@ -71,9 +78,10 @@ impl AdmissionDriver {
             }
             Ok((old, own)) if fresh.process().continues(&own.process) => {
                 // A restart while the caller was idle must not be confused with a later erasure.
-                if earlier.is_some_and(|it| !own.process.continues(&it.process)) {
+                if earlier.is_some_and(|judged| !own.process.continues(&judged.process)) {
                     earlier = Some(own);
                 }
+
                 if self.waives() && disregards_erasures(&fresh) {
                     clearance.is_waived = seen.marker.is_none();
                 } else if fresh.stored[0] != old.stored[0] || seen.lineage_changed {
@@ -83,9 +91,11 @@ impl AdmissionDriver {
             _ => self.recheck_admission(MASTER),
         }
         self.settle().await;
+
         let (snapshot, mut judgement) = self.admitted()?;
         check_process(clearance, fresh.process(), judgement.process)?;
         judgement.erasures = fresh.erasures();
+
         if self.waives() && judgement.from > clock::now() {
             let cause = snapshot.cause;
             let reading = Snapshot { cause, ..fresh };
@@ -94,6 +104,7 @@ impl AdmissionDriver {
                 .await;
             clearance.is_waived = !judgement.is_restart;
         }
+
         // A database without a marker has nothing to add, but its clients must learn of a restart.
         let theirs = clearance.sighting.marker;
         let is_waiting = judgement.is_restart && judgement.from > clock::now();
@@ -114,6 +125,7 @@ impl AdmissionDriver {
         if !self.may_set(MASTER, key).await {
             return waive(judgement, earlier, reading, None, quarantine, began).0;
         }
+
         let reply = self.engine.query(MASTER, ask(&[b"GET", key])).await;
         let recorded = reply.as_ref().ok().and_then(parse::text);
         let (waived, record) = waive(judgement, earlier, reading, recorded, quarantine, began);
@@ -171,7 +183,7 @@ impl State {
 /// Fails unless both the caller's process and the one that was `read` are the `judged` one.
 fn check_process(clearance: &mut Clearance, read: Process, judged: Process) -> Result<(), Fault> {
     let mut seen = clearance.sighting.process.iter().chain([&read]);
-    if seen.all(|it| it.continues(&judged)) {
+    if seen.all(|process| process.continues(&judged)) {
         return Ok(());
     }
     clearance.is_misdirected = true;
@@ -189,9 +201,13 @@ pub(super) fn waive(
     began: Moment,
 ) -> (Judgement, Option<String>) {
     // The server's time is from between `began` and `now`. Conversions err on the late side.
-    let (server, now) = (reading.report.facts, clock::now());
-    let subject = (judgement.marker).map(|it| format!("{} {} ", it.run_id, it.since.as_millis()));
-    let recorded = record.and_then(|it| it.strip_prefix(subject.as_ref()?)?.parse().ok());
+    let server = reading.report.facts;
+    let now = clock::now();
+
+    // A record counts only for the marker that it names.
+    let subject =
+        (judgement.marker).map(|marker| format!("{} {} ", marker.run_id, marker.since.as_millis()));
+    let recorded = record.and_then(|text| text.strip_prefix(subject.as_ref()?)?.parse().ok());
     let evidence = ErasureEvidence {
         marker_was_lost: matches!(
             reading.cause,
@@ -202,11 +218,12 @@ pub(super) fn waive(
         recorded: recorded.map(|end| now.plus(server.time.until(ServerTime::from_millis(end)))),
     };
     let (waived, is_news) = judgement.waive(earlier, evidence, now);
+
     let end = match waived.from > now {
         true => server.time.plus(began.until(waived.from)),
         false => ServerTime::ZERO,
     };
-    let record = subject.map(|it| format!("{it}{}", end.as_millis()));
+    let record = subject.map(|subject| format!("{subject}{}", end.as_millis()));
     (waived, record.filter(|_| is_news))
 }
 
@@ -217,8 +234,8 @@ pub(super) fn disregards_erasures(snapshot: &Snapshot) -> bool {
 
 /// Whether there is a marker other than that of a new server.
 fn records_a_loss(snapshot: &Snapshot) -> bool {
-    snapshot.observation().marker.is_some_and(|it| {
-        it.run_id != snapshot.report.facts.run_id
-            || it.state != MarkerState::Fresh && it.since != ServerTime::ZERO
+    snapshot.observation().marker.is_some_and(|marker| {
+        marker.run_id != snapshot.report.facts.run_id
+            || marker.state != MarkerState::Fresh && marker.since != ServerTime::ZERO
     })
 }

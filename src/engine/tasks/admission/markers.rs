@@ -48,8 +48,11 @@ impl AdmissionDriver {
 
     /// Reads and judges a master with confirmed writes (R31), with the best records that the ACL allows.
     async fn read_group(&self, master: usize) -> Result<Snapshot, Fault> {
-        let (group, prefix) = (self.engine.group(master), &self.engine.core.settings.prefix);
+        let group = self.engine.group(master);
+        let prefix = &self.engine.core.settings.prefix;
         let may_list = self.engine.links()[master].lists_links;
+
+        // Prefer a reading with the list of links. For each kind, try every key of the lineage.
         let mut refusal = Fault::new(FaultKind::NoPermission);
         for &lists_links in &[true, false][usize::from(!may_list)..] {
             for lineage_key in group.record_keys(LINEAGE_KEY, prefix) {
@@ -77,6 +80,7 @@ impl AdmissionDriver {
         // A quarantine begins only after a second verdict, which waits as long again.
         let deadline = || clock::now().plus(settings.connect_timeout / 2);
         let mut detail = "its replication keeps changing";
+
         for _ in 0..3 {
             let (mut old, verdict) = self.take_verdict(master, source, deadline()).await?;
             match verdict {
@@ -89,10 +93,14 @@ impl AdmissionDriver {
                     break;
                 }
             }
-            let (seen, new) = (old.observation(), old.with_records());
+
+            let seen = old.observation();
+            let new = old.with_records();
             if seen.marker.is_none() || seen.lineage_changed {
                 return Ok(old);
             }
+
+            // The write fails if another client has changed the records, which takes a new verdict.
             if new.stored == old.stored
                 || settings.admission.policy == RestartPolicy::ReadOnly
                 || self.write_marker(master, &old, &new).await?
@@ -114,8 +122,10 @@ impl AdmissionDriver {
         deadline: Moment,
     ) -> Result<(Snapshot, RivalVerdict), Fault> {
         let mut first = self.read_primary(master, source, true).await?;
-        let (recorded_links, recorded_syncs) = (first.recorded_links(), first.recorded_syncs());
+        let recorded_links = first.recorded_links();
+        let recorded_syncs = first.recorded_syncs();
         let mut is_last = false;
+
         loop {
             let last = self.read_primary(master, source, false).await?;
             if first.report.replication_id != last.report.replication_id
@@ -123,7 +133,9 @@ impl AdmissionDriver {
             {
                 return Ok((first, RivalVerdict::Changed));
             }
-            let (before, after) = (&mut first.report.replication, &last.report.replication);
+
+            let before = &mut first.report.replication;
+            let after = &last.report.replication;
             if recorded_links.is_none() && links::are_hidden(before, after) {
                 (before.links, first.link_age) = (None, None);
             }
@@ -135,6 +147,7 @@ impl AdmissionDriver {
                 after,
                 is_last,
             };
+
             match check.verdict() {
                 RivalVerdict::Undecided => tokio::time::sleep(REREAD_AFTER).await,
                 verdict => {
@@ -158,10 +171,13 @@ impl AdmissionDriver {
         let lists_before =
             source.lists_links && (is_first || self.engine.group(master).is_cluster());
         let lists_after = source.lists_links && !is_first;
+
         let mut commands = vec![swap(&source.keys, &[])];
         commands.extend(lists_before.then(links::list));
         commands.extend(ServerReport::commands(true));
         commands.extend(lists_after.then(links::list));
+
+        // Take the other replies off both ends, which leaves those of the report.
         let mut replies = self.engine.query_many(master, commands).await?.into_iter();
         let stored = swapped(&into_result(replies.next())?)?.1;
         let earlier = lists_before
@@ -171,10 +187,12 @@ impl AdmissionDriver {
             .then(|| into_result(replies.next_back()))
             .transpose()?;
         let mut report = ServerReport::parse(replies.as_slice())?;
+
         if let (Some(earlier), Some(later)) = (&earlier, &later) {
             let [earlier, later] = [earlier, later].map(links::migrations);
             report.replication.discount_migrations(&earlier, &later);
         }
+
         let mut snapshot = Snapshot::new(report, source.keys.clone(), stored, true);
         if let Some(list) = later.or(earlier) {
             snapshot.report.replication.links = Some(links::ids(&list));
@@ -214,7 +232,8 @@ impl AdmissionDriver {
             .engine
             .query_many(master, ServerReport::commands(statistics));
         let (stored, report) = try_join(stored, report).await?;
-        let (stored, report) = (swapped(&stored)?.1, ServerReport::parse(&report)?);
+        let stored = swapped(&stored)?.1;
+        let report = ServerReport::parse(&report)?;
         Ok(Snapshot::new(report, keys, stored, group.can_fail_over()))
     }
 
@@ -226,19 +245,15 @@ impl AdmissionDriver {
         old: &Snapshot,
         new: &Snapshot,
     ) -> Result<bool, Fault> {
+        // The script takes the expected marker, the new value of each key, and the expected links
+        // if the master has that key.
         let count = old.keys.len();
-        let arguments = old.stored[..1].iter().chain(&new.stored[..count]);
-        let arguments = Vec::from_iter(
-            arguments
-                .chain(old.stored[..count].get(3))
-                .map(Vec::as_slice),
-        );
-        Ok(swapped(
-            &self
-                .engine
-                .query(master, swap(&old.keys, &arguments))
-                .await?,
-        )?
-        .0)
+        let expected_links = old.stored[..count].get(3);
+        let values = old.stored[..1].iter().chain(&new.stored[..count]);
+        let arguments = Vec::from_iter(values.chain(expected_links).map(Vec::as_slice));
+
+        let write = swap(&old.keys, &arguments);
+        let (is_written, _) = swapped(&self.engine.query(master, write).await?)?;
+        Ok(is_written)
     }
 }

@@ -23,6 +23,8 @@ impl AdmissionDriver {
     ) -> Result<Snapshot, Fault> {
         self.all_tried().await;
         let answered = self.gather_evidence().await;
+
+        // The evidence counts only if it is about the marker that is to be replaced.
         let disputed = answered.iter().find(|(index, evidence)| {
             *index == master && evidence.seen.marker == old.observation().marker
         });
@@ -30,6 +32,7 @@ impl AdmissionDriver {
         let corrected = disputed.and_then(|(_, evidence)| {
             old.with_max_ttl(self.engine.core.settings.markers.overrule(evidence, &all)?)
         });
+
         match corrected {
             Some(new) if self.write_marker(master, &old, &new).await? => Ok(new),
             _ => self.read_marker(master, false).await,
@@ -86,7 +89,8 @@ impl AdmissionDriver {
             let reads = repair_reads(&self.engine.core, master);
             let records = self.engine.query_many(master, reads.into());
             let (snapshot, records) = join(self.read_marker(master, false), records).await;
-            let (seen, records) = (snapshot.ok()?.observation(), records.ok()?);
+            let seen = snapshot.ok()?.observation();
+            let records = records.ok()?;
             let mut records = records.iter().filter_map(parse::text);
             let note = seen.marker.map(unconfirmed);
             let unconfirmed = note.is_some_and(|note| records.any(|record| record == note));
@@ -100,6 +104,7 @@ impl AdmissionDriver {
 
 /// The text of the note. It includes the maximum TTL, so it no longer matches once that is changed.
 fn unconfirmed(marker: Marker) -> String {
-    let (since, max_ttl) = (marker.since.as_millis(), marker.longest_ttl.as_millis());
+    let since = marker.since.as_millis();
+    let max_ttl = marker.longest_ttl.as_millis();
     format!("{} {since};unconfirmed {max_ttl}", marker.run_id)
 }

@@ -148,7 +148,8 @@ impl AdmissionDriver {
     /// turns out to have changed.
     pub(super) async fn refresh(&self, master: usize) {
         let generation = || self.state.borrow().masters[master].generation;
-        let (began, result) = (generation(), self.read_marker(master, false).await);
+        let began = generation();
+        let result = self.read_marker(master, false).await;
         let Some(old) = self
             .state
             .borrow()
@@ -158,6 +159,7 @@ impl AdmissionDriver {
         else {
             return;
         };
+
         match result {
             Ok(new) if new.stored[..2] == old.stored[..2] && !new.observation().lineage_changed => {
                 let new = Snapshot {
@@ -221,6 +223,7 @@ impl AdmissionDriver {
                 }
             });
         };
+
         loop {
             let mut due = Moment::MAX;
             self.update(|state| {
@@ -229,6 +232,7 @@ impl AdmissionDriver {
                 });
             });
             self.changed.notify_one();
+
             tokio::select! {
                 biased;
                 Some(()) = running.next() => {}
@@ -242,6 +246,7 @@ impl AdmissionDriver {
         let now = clock::now();
         let links = self.engine.links();
         links.iter().for_each(|link| state.handle_time(link, now));
+
         let all_tried = !links.iter().any(Link::is_starting);
         let mut idle = all_tried;
         for (master, entry) in state.masters.iter().enumerate() {
@@ -258,6 +263,7 @@ impl AdmissionDriver {
             idle &= state.machine.view(master).asked.is_none();
         }
         self.idle.set(idle);
+
         let retries = state.masters.iter().filter_map(|entry| entry.retry);
         let due = retries.chain(state.machine.next_due(now)).min();
         due.unwrap_or(Moment::MAX)
@@ -269,6 +275,7 @@ impl AdmissionDriver {
         if self.is_stopping.get() && !matches!(order.write, Write::Claim | Write::Commit) {
             return Err(Fault::new(FaultKind::NotAdmitted));
         }
+
         // The steps of a new deployment do not depend on the server's current time, so they reuse
         // the latest reading and save a round trip.
         let undated = matches!(order.write, Write::Claim | Write::Commit)
@@ -279,12 +286,15 @@ impl AdmissionDriver {
             Some(snapshot) => snapshot,
             None => self.read_marker(master, order.write != Write::Look).await?,
         };
-        let (editor, seen) = (self.engine.core.settings.markers, old.observation());
+
+        let editor = self.engine.core.settings.markers;
+        let seen = old.observation();
         let may_write = editor.config().policy != RestartPolicy::ReadOnly;
         let is_disputed = |marker: Marker| !editor.accepts(marker.longest_ttl);
         if may_write && seen.marker.is_some_and(is_disputed) {
             return self.settle_dispute(master, old).await;
         }
+
         let Some(mut new) = state.borrow().edit(master, order, &old) else {
             return Ok(old);
         };
@@ -292,6 +302,7 @@ impl AdmissionDriver {
             let remembered = state.borrow().remembered.clone();
             new = self.with_agreed_max_ttl(new, &remembered).await?;
         }
+
         let is_current = || may_write && state.borrow().masters[master].generation == generation;
         // A new marker's maximum TTL may be wrong if some master could not be compared with it.
         if let Some(marker) = new.observation().marker
@@ -302,28 +313,33 @@ impl AdmissionDriver {
         {
             self.note_if_unconfirmed(master, marker).await;
         }
+
         // Nothing is written under the read-only policy, or for a cancelled order. If another
         // client's write came first, its marker is read back.
         if !is_current() {
             return Ok(new);
         }
         if self.write_marker(master, &old, &new).await? {
-            let is_fresh = new
-                .observation()
-                .marker
-                .is_some_and(|it| it.state == MarkerState::Fresh);
-            if is_fresh
-                && !old.is_declared_new()
-                && self.engine.endpoints[master].server().is_some()
-            {
-                self.engine.notice(TREATED_AS_NEW);
-            }
+            self.warn_if_treated_as_new(master, &old, &new);
             self.record_cause(master, &new).await;
             return Ok(new);
         }
+
         // That client may not have recorded the cause yet.
-        let (cause, theirs) = (new.cause, self.read_marker(master, false).await?);
+        let cause = new.cause;
+        let theirs = self.read_marker(master, false).await?;
         Ok(Snapshot { cause, ..theirs })
+    }
+
+    /// Warns if the marker that was just written takes a real server for new, without an operator's word.
+    fn warn_if_treated_as_new(&self, master: usize, old: &Snapshot, new: &Snapshot) {
+        let written = new.observation().marker;
+        if written.is_some_and(|marker| marker.state == MarkerState::Fresh)
+            && !old.is_declared_new()
+            && self.engine.endpoints[master].server().is_some()
+        {
+            self.engine.notice(TREATED_AS_NEW);
+        }
     }
 
     /// Takes the result of a checked command, and has the marker read again if the check has failed.
@@ -386,7 +402,9 @@ impl State {
         let (Known::Member(from) | Known::Seen(from)) = self.machine.view(master).known else {
             return false;
         };
-        let has_records = self.snapshot(master).is_some_and(|it| it.keys.len() > 2);
+        let has_records = self
+            .snapshot(master)
+            .is_some_and(|snapshot| snapshot.keys.len() > 2);
         (from > now || has_records) && self.editor.config().policy != RestartPolicy::ReadOnly
     }
 
@@ -419,11 +437,14 @@ impl State {
         if snapshot.is_invalid() && order.write != Write::AdmitByHand {
             return None;
         }
+
         let others = (0..self.masters.len()).filter(|other| *other != master);
         let others = others.filter_map(|other| self.snapshot(other).map(Snapshot::observation));
         let seen = self.editor.corroborate(snapshot.observation(), others);
         let marker = self.editor.edit(master, order, &seen, &self.remembered)?;
-        let (mut new, before) = (snapshot.with_marker(marker), self.remembered[master]);
+
+        let mut new = snapshot.with_marker(marker);
+        let before = self.remembered[master];
         if self.editor.membership(&seen, before).is_none() {
             let quarantine = self.editor.config().quarantine();
             new.cause = Some(QuarantineCause::of(snapshot, before, quarantine));
@@ -456,14 +477,20 @@ impl State {
         result: Result<Snapshot, Fault>,
         now: Moment,
     ) {
-        let (machine, invalid) = (&mut self.machine, InvalidMarker::Text);
+        let machine = &mut self.machine;
+        let invalid = InvalidMarker::Text;
         match &result {
             Ok(snapshot) if snapshot.is_invalid() => machine.handle_invalid_marker(master, invalid),
             Ok(snapshot) => {
-                let (seen, before) = (snapshot.observation(), self.remembered[master]);
-                let (server, marker, at) = (seen.server, self.editor.interpret(&seen, before), now);
+                let seen = snapshot.observation();
+                let before = self.remembered[master];
+                let reading = Reading {
+                    server: seen.server,
+                    marker: self.editor.interpret(&seen, before),
+                    at: now,
+                };
                 self.remembered[master] = self.editor.membership(&seen, before).or(before);
-                machine.handle_answer(master, &Reading { server, marker, at });
+                machine.handle_answer(master, &reading);
             }
             Err(fault) if fault.kind() == FaultKind::WrongType => {
                 machine.handle_invalid_marker(master, invalid)
@@ -471,6 +498,7 @@ impl State {
             Err(fault) if fault.is_unsupported() => machine.handle_unreadable(master),
             Err(_) => self.give_up(master),
         }
+
         self.masters[master].latest = Some(result);
         self.masters[master].retry = match self.machine.view(master).known {
             Known::Away => Some(now.plus(RETRY_AFTER)),

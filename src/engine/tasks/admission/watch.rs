@@ -36,7 +36,8 @@ impl AdmissionDriver {
             .iter()
             .filter(|line| line.acknowledged > 0);
         let found = BTreeSet::from_iter(acknowledging.map(|line| line.address)).len();
-        let (number, stated) = (master + 1, self.engine.group(master).replicas());
+        let number = master + 1;
+        let stated = self.engine.group(master).replicas();
         if stated > 0 && found > stated.into() {
             self.engine.notice(format!(
                 "master {number} lists {found} replicas, but its URL has replicas={stated}; if all of \
@@ -60,26 +61,34 @@ impl AdmissionDriver {
                 .chain(check.commands())
                 .collect(),
         );
+
         let mut values = self
             .engine
             .observe(master, command)
             .await?
             .into_sequence()
             .ok()?;
-        if values.iter().any(|it| matches!(it, Value::ServerError(_))) {
+        if values
+            .iter()
+            .any(|value| matches!(value, Value::ServerError(_)))
+        {
             return None;
         }
+
         if let Some(info) = values
             .iter()
             .filter_map(parse::text)
-            .find(|it| it.contains("connected_slaves:"))
+            .find(|text| text.contains("connected_slaves:"))
         {
             self.check_replicas(master, &links::parse_info(info, "", false));
         }
+
+        // The check removes its own replies, which leaves the list of links as the last.
         let is_same = check.verify(&mut values);
         let are_recorded = recorded
             .zip(values.last())
             .is_none_or(|(recorded, list)| links::ids(list).iter().all(|id| recorded.contains(id)));
+
         // Nobody else would restore the count after the last client of version 0.1.1 has gone.
         if let Some(count) = check.syncs
             && values.first().and_then(parse::bytes) == Some(links::ERASED_SYNCS)
@@ -87,6 +96,8 @@ impl AdmissionDriver {
             let restore = swap(&[key], &[links::ERASED_SYNCS, &links::syncs_record(count)]);
             drop(self.engine.query(master, restore).await);
         }
+
+        // A difference means nothing if admission has taken another reading meanwhile.
         Some(!(is_same && are_recorded) && self.watched(master)?.0 == check)
     }
 }
