@@ -204,7 +204,8 @@ impl Engine {
     ) -> Replies {
         let (responder, replies) = Replies::channel();
         for master in masters.iter() {
-            let (command, to) = (command(master), ReplyTo::Task(responder.clone()));
+            let command = command(master);
+            let to = ReplyTo::Task(responder.clone());
             self.link(master).send(command, replay, to, Some(timeout));
         }
         replies
@@ -213,7 +214,8 @@ impl Engine {
     /// Sends one request on the master's current socket, and waits up to the connect timeout.
     pub(super) async fn request(&self, master: usize, command: Command) -> Result<Value, Fault> {
         let (responder, mut replies) = Replies::channel();
-        let (to, timeout) = (ReplyTo::Task(responder), self.core.settings.connect_timeout);
+        let to = ReplyTo::Task(responder);
+        let timeout = self.core.settings.connect_timeout;
         self.link(master)
             .send(command, Replay::Never, to, Some(timeout));
         let reply = replies.next(self.connect_deadline()).await;

@@ -60,36 +60,43 @@ impl Repairs {
             unchanged.for_each(|check| *check = Answer::Unanswered);
             return checks;
         }
+
         let bound = async |master| self.bound(master).await;
         self.engine.on_each(all, bound).await
     }
 
     async fn bound(&self, master: usize) -> Result<(), Fault> {
-        let (engine, settings) = (&self.engine, &self.engine.core.settings);
+        let engine = &self.engine;
+        let settings = &self.engine.core.settings;
         // Counters expire only after the maximum TTL, since attempts under way still need them.
         let ttl = settings.markers.config().longest_ttl;
         let run = async |mut script: redis::Cmd| {
             script.arg(ttl.as_millis().to_string());
             engine.query(master, script).await
         };
+
         // Create the floors first, so that no permanent counter appears behind the scan. The script
         // takes a counter for each floor; `floor_key(FLOORS)` never exists, and so counts as zero.
         let no_counters = (0..FLOORS).map(|_| floor_key(FLOORS));
         run(Script::Bound.eval(no_counters.chain((0..FLOORS).map(floor_key)))).await?;
+
         // Notes are obsolete on a master that is known to have all its counters.
         let needs_notes = match self.admission.readmission(master) {
             Some(admission) => !self.is_repaired(master, &admission).await,
             None => self.admission.admission(master).is_none(),
         };
+
         let mut cursor = 0;
         loop {
             let page = self.scan_fences(master, cursor, &settings.prefix).await?;
             run(Script::Bound.eval(storage_of(page.locks.iter().map(|key| &**key), true))).await?;
+
             let obsolete = page.notes.iter().filter(|_| !needs_notes);
             let deletes = obsolete.map(|key| ask(&[b"DEL", key])).collect();
             for reply in engine.query_many(master, deletes).await? {
                 into_result(Some(reply))?;
             }
+
             cursor = page.cursor;
             if cursor == 0 {
                 return Ok(());

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 /// Deletes `key` regardless of its holder.
 pub(super) async fn force_release(engine: &Engine, key: &Key) -> Vec<MasterAnswer> {
-    let (core, all) = (&engine.core, engine.core.all_masters());
+    let core = &engine.core;
+    let all = engine.core.all_masters();
     let results = broadcast(engine, all, Replay::IfNotRun, &entry::remove(key)).await;
     let mut answers = Vec::new();
     for (master, values) in results.enumerate() {
@@ -37,7 +38,8 @@ pub(super) async fn force_release(engine: &Engine, key: &Key) -> Vec<MasterAnswe
 /// Raises the fencing counter of `key` to at least `value` on every master that answers.
 pub(super) async fn raise_counter(engine: &Engine, key: Key, value: Fence) -> Vec<Answer> {
     engine.reachable().await;
-    let (keys, all) = (Keys::One(key), engine.core.all_masters());
+    let keys = Keys::One(key);
+    let all = engine.core.all_masters();
     let raise =
         |master: usize| Command::one(spread(&keys, &[(0, value)], engine.links()[master].floors));
     let results = gather(engine, all, Replay::Always, engine.core.timeout(), raise).await;

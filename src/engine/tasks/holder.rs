@@ -30,11 +30,15 @@ pub(super) async fn find_holder(engine: &Engine, key: &Key, deadline: Moment) ->
 
 /// Finds out who holds the lock, also if masters have lost its keys.
 pub(super) async fn find_leader(admission: &AdmissionDriver, key: &Key) -> Lookup {
-    let (engine, began) = (&admission.engine, clock::now());
+    let engine = &admission.engine;
+    let began = clock::now();
     let known = async |master| trust::known(admission, master, began).await;
     let mut replies = read(engine, key, began.plus(engine.core.timeout()), known).await;
+
+    // The handle's own admission may say nothing of a master, so let the markers decide.
     if let Lookup::Unknown(_) = lookup(&replies) {
-        let answered = (0..replies.len()).filter(|it| replies[*it].content != Content::Unread);
+        let answered =
+            (0..replies.len()).filter(|master| replies[*master].content != Content::Unread);
         let answered = answered.collect();
         let trusts = trust::assess(admission, answered, began).await;
         answered
@@ -56,6 +60,7 @@ async fn read(
         holder: None,
         trust,
     };
+
     let read = async |master| {
         let targets = [(master, Arc::clone(key)), (master, holder::record_of(key))];
         let entries = inspect::read(engine, &targets, Duration::MAX, deadline).await;
@@ -73,6 +78,7 @@ async fn read(
         };
         (master, reply)
     };
+
     let mut replies = vec![unread(Trust::UNREAD); engine.quorum_config.masters];
     let mut reads: FuturesUnordered<_> = (0..replies.len()).map(read).collect();
     while let Lookup::Unknown(_) = lookup(&replies)
@@ -89,7 +95,7 @@ fn content_of(value: &[u8]) -> Content<u64> {
         Some(readers) => Content::Readers(
             readers
                 .tokens()
-                .map(|it| stable_hash(it.as_bytes()))
+                .map(|token| stable_hash(token.as_bytes()))
                 .collect(),
         ),
         None => Content::Exclusive(stable_hash(value)),
@@ -99,18 +105,19 @@ fn content_of(value: &[u8]) -> Content<u64> {
 fn lookup(replies: &[Reply]) -> Lookup {
     let masters = replies
         .iter()
-        .map(|it| (it.content.clone(), it.trust.certainty));
+        .map(|reply| (reply.content.clone(), reply.trust.certainty));
     match conclude(&Vec::from_iter(masters)) {
         (Conclusion::Held(token, _), Certainty::Certain) => {
             let mut own = replies
                 .iter()
-                .filter(|it| it.content == Content::Exclusive(token));
-            Lookup::Held(token, own.find_map(|it| it.holder.clone()))
+                .filter(|reply| reply.content == Content::Exclusive(token));
+            Lookup::Held(token, own.find_map(|reply| reply.holder.clone()))
         }
         (_, Certainty::Certain) => Lookup::Vacant,
         (_, Certainty::IfNew | Certainty::Unknown) => {
-            let answer = |it: &Reply| {
-                it.trust
+            let answer = |reply: &Reply| {
+                reply
+                    .trust
                     .doubt
                     .clone()
                     .map_or(Answer::Unanswered, Answer::Failed)

@@ -94,10 +94,12 @@ pub(super) async fn read_on_quorum(
     keys: &Keys,
     timeout: Duration,
 ) -> Vec<Vec<KeyState>> {
-    let (all, deadline) = (engine.core.all_masters(), clock::now().plus(timeout));
+    let all = engine.core.all_masters();
+    let deadline = clock::now().plus(timeout);
     let command = |_| Command::Many(keys.iter().flat_map(|key| entry::read(key)).collect());
     let mut replies = engine.send(all, Replay::Always, timeout.max(MAX_TIMEOUT), command);
-    let (mut found, mut answered) = (vec![Vec::new(); keys.len()], 0);
+    let mut found = vec![Vec::new(); keys.len()];
+    let mut answered = 0;
     while answered < engine.quorum_config.quorum()
         && let Some((_, result)) = replies.next(deadline).await
     {

@@ -27,6 +27,7 @@ pub(super) async fn period_round(
     check: PeriodCheck,
 ) -> Results {
     let engine = &admission.engine;
+
     // A claim cannot be repeated: it would find its own record and take the period for done. So it
     // waits for a marker that is being read again.
     if check.step() == PeriodStep::Claim {
@@ -36,8 +37,10 @@ pub(super) async fn period_round(
             .await;
         return ask_period(admission, key, start, check).await;
     }
+
     let was_settled = engine.links().is_settled();
     let results = ask_period(admission, key, start, check).await;
+
     // If masters were still connecting, or an admission has changed, ask once more.
     let has_changed = |result: &Result<_, Fault>| {
         result
@@ -58,19 +61,24 @@ async fn ask_period(
     check: PeriodCheck,
 ) -> Results {
     let engine = &admission.engine;
-    let (core, reads) = (&engine.core, check.step() == PeriodStep::Read);
-    let (memberships, timeout) = (core.memberships(), core.timeout());
+    let core = &engine.core;
+    let is_read = check.step() == PeriodStep::Read;
+    let memberships = core.memberships();
+    let timeout = core.timeout();
+
     // A new socket may lead to a restarted server, for which `memberships` is out of date. Only a
     // plain write, which does not depend on them, may be replayed there.
     let replay = match check.step() {
         PeriodStep::Write => Replay::Always,
         PeriodStep::Read | PeriodStep::Claim => Replay::Never,
     };
+
     // The lock may have been granted without a group whose primary was replaced meanwhile.
     let guard = |master| {
         let is_needed = replay == Replay::Never && engine.group(master).confirms();
         is_needed.then(|| admission.grant_check(master))?
     };
+
     // Witness records are read before the job's record, which a repair copies first. The marker is
     // read last, so that it reveals a flush.
     let command = |master: usize| {
@@ -83,12 +91,14 @@ async fn ask_period(
         let get = |key: Vec<u8>| ask(&[b"GET", &key]);
         let mut commands = Vec::from_iter(proofs.filter(|_| is_unsure).map(get));
         commands.extend([
-            period_record(key, start, !reads),
+            period_record(key, start, !is_read),
             get(engine.group(master).marker_key()),
         ]);
         Command::Checked(commands, guard(master))
     };
-    let (mut pending, end) = (core.all_masters(), clock::now().plus(timeout));
+
+    let mut pending = core.all_masters();
+    let end = clock::now().plus(timeout);
     let mut replies = engine.send(pending, replay, timeout.max(MAX_TIMEOUT), command);
     let mut results = vec![Err(Fault::new(FaultKind::Timeout)); engine.quorum_config.masters];
     let mut deadline = end;
@@ -97,14 +107,17 @@ async fn ask_period(
         admission.handle_checked(master, &result);
         results[master] =
             result.and_then(|value| period_reply(engine, value, memberships[master], start));
+
+        // A read gives the other responsive masters a little longer: one may have the last copy.
         if is_decided(check, &results) {
             let responsive = engine.links().matching(Link::is_responsive);
-            if !reads || !pending.iter().any(|master| responsive.contains(master)) {
+            if !is_read || !pending.iter().any(|master| responsive.contains(master)) {
                 break;
             }
             deadline = deadline.min(engine.advisory_deadline());
         }
     }
+
     // Dropping the replies would withdraw the writes to masters that are still connecting.
     engine.spawn(async move |_| while replies.next(end).await.is_some() {});
     results
@@ -117,10 +130,12 @@ fn period_reply(
     start: PeriodStart,
 ) -> Result<PeriodReply, Fault> {
     let mut proofs = Vec::from_iter(parse::values(reply));
-    let (marker, record) = (proofs.pop(), proofs.pop());
+    let marker = proofs.pop();
+    let record = proofs.pop();
     if was_recorded(into_result(record))? {
         return Ok(PeriodReply::Recorded);
     }
+
     Ok(match (membership, marker) {
         (Membership::Unwatched, _) => PeriodReply::Unrecorded,
         (Membership::Member, Some(Value::BulkString(marker))) => {
@@ -147,24 +162,28 @@ pub(super) async fn delete_period(
     admission: &AdmissionDriver,
     key: &[u8],
 ) -> Vec<Result<Option<Vec<u8>>, Fault>> {
-    let (engine, record) = (&admission.engine, period_record_of(key));
-    let (all, timeout) = (engine.core.all_masters(), engine.core.timeout());
+    let engine = &admission.engine;
+    let record = period_record_of(key);
+    let all = engine.core.all_masters();
+    let timeout = engine.core.timeout();
     engine.settled(timeout).await;
+
     let command = |master| {
         let marker = admission
             .marker(master)
-            .filter(|it| it.since > ServerTime::LONG_AGO);
-        let vouch = marker.map(|it| {
+            .filter(|marker| marker.since > ServerTime::LONG_AGO);
+        let vouch = marker.map(|marker| {
             ask(&[
                 b"SET",
                 &forgotten_of(key),
-                &witness_record(it, ServerTime::ZERO),
+                &witness_record(marker, ServerTime::ZERO),
             ])
         });
         let commands = [ask(&[b"GET", &record]), ask(&[b"DEL", &record])];
         Command::Many(commands.into_iter().chain(vouch).collect())
     };
     let results = gather(engine, all, Replay::Always, timeout, command).await;
+
     let deleted = results.into_iter().map(|reply| {
         let mut values = parse::values(reply?);
         let stored = match values.next() {

@@ -73,7 +73,8 @@ impl Restorer {
         // Otherwise a master that is always slower than the others would never be restored.
         let usable = self.engine.links().usable(clock::now());
         if !usable.without(counters.intact).is_empty() {
-            let (restorer, keys) = (Rc::clone(self), keys.clone());
+            let restorer = Rc::clone(self);
+            let keys = keys.clone();
             self.engine.spawn(async move |_| {
                 restorer.restore_with(&keys, timeout, limit, limit).await;
             });
@@ -88,7 +89,8 @@ impl Restorer {
         limit: Duration,
         grace: Duration,
     ) -> Counters {
-        let (now, voters) = (clock::now(), self.engine.voters());
+        let now = clock::now();
+        let voters = self.engine.voters();
         let readmission = |master| self.admission.readmission(master);
         let admissions = (0..self.engine.quorum_config.masters)
             .map(readmission)
@@ -102,6 +104,9 @@ impl Restorer {
             timeout,
             grace,
         };
+
+        // Start from what this handle already knows, which usually spares the read. A master is
+        // `trusted` if it is intact and its tokens cannot repeat.
         let mut counters = Counters {
             intact: voters,
             may_repeat: false,
@@ -119,6 +124,8 @@ impl Restorer {
         if counters.intact == voters {
             return counters;
         }
+
+        // A master with a note for every key was restored before. The others are raised now.
         let readings = run.read(voters, trusted).await;
         for master in readings.noted.iter() {
             run.accept(master, false, &mut counters);
@@ -132,6 +139,9 @@ impl Restorer {
                 }
             }
         }
+
+        // The read may have found a higher floor, and a master may have lost data again meanwhile
+        // (invariant 2).
         counters.floor = self.repairs.floor.get();
         let intact = counters.intact.iter();
         counters.intact = intact.filter(|master| run.is_unchanged(*master)).collect();
@@ -187,7 +197,8 @@ impl Run<'_> {
 
     /// Reads the counters on all `voters`, and the notes on those that are not `trusted`.
     async fn read(&self, voters: Members, trusted: Members) -> Readings {
-        let (restorer, engine) = (self.restorer, &self.restorer.engine);
+        let restorer = self.restorer;
+        let engine = &self.restorer.engine;
         let mut replies = engine.send(voters, Replay::Never, self.timeout, |master| {
             let locks = self.keys.iter().map(|key| &**key);
             let floors = engine.links()[master].floors;
@@ -200,6 +211,7 @@ impl Run<'_> {
             }
             Command::Checked(reads, restorer.admission.grant_check(master))
         });
+
         let mut readings = Readings::new(engine.quorum_config.masters, self.keys.len());
         readings.max_ttl = engine.core.settings.markers.config().longest_ttl;
         let mut deadline = self.deadline;
@@ -208,6 +220,7 @@ impl Run<'_> {
             let Ok(Value::Array(mut values)) = result else {
                 continue;
             };
+
             let mut intact = vec![true; self.keys.len()];
             if !trusted.contains(master)
                 && let Some(admission) = &self.admissions[master]
@@ -218,14 +231,17 @@ impl Run<'_> {
                 readings.clock = readings
                     .clock
                     .max(time.and_then(|time| restorer.repairs.floor_at(time)));
+
                 let records = values.split_off(values.len().saturating_sub(2));
                 let notes = values.split_off(values.len().saturating_sub(self.keys.len()));
                 readings.earlier = readings.earlier.max(earlier_floor(&records, admission));
                 let scopes = restorer.repairs.handle_records(master, admission, &records);
                 intact = readings.record_notes(master, &notes, admission, scopes[1].is_some());
             }
+
             readings.recorded = restorer.repairs.floor.get();
             readings.record(master, &values, &intact);
+
             if let Some(plan) = readings.plan() {
                 // After a loss, the highest surviving counter is worth a longer wait.
                 let wait = match plan.may_repeat || plan.jumps {
@@ -249,8 +265,11 @@ impl Run<'_> {
                 note.filter(|_| readings.may_note.contains(master)),
             ))
         });
-        let (mut raised, mut deadline) = (Members::NONE, self.deadline);
+
+        let mut raised = Members::NONE;
+        let mut deadline = self.deadline;
         loop {
+            // Once a quorum is intact, the remaining masters get only the grace period.
             if readings.answered.without(lost).len() + raised.len() >= engine.quorum_config.quorum()
             {
                 deadline = deadline.min(clock::now().plus(self.grace));

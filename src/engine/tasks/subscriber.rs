@@ -125,10 +125,12 @@ impl Subscriptions {
                 channel.expires = expires;
             }
         }
+
         let subscriptions = Rc::clone(self);
         self.engine.spawn(async move |_| {
             sleep(linger).await;
             let mut channels = subscriptions.channels.borrow_mut();
+            // If a later waiter has come and gone, its own timer drops the channel.
             let is_unused =
                 |channel: &Channel| channel.listeners.is_empty() && channel.expires == expires;
             for key in keys.iter() {
@@ -178,6 +180,7 @@ impl Subscriptions {
         let endpoint = group.recall(endpoint, limit).await?;
         let subscriber =
             Subscriber::connect(&endpoint, limit, move |push| drop(sender.send(push))).await?;
+
         let deliver = async {
             loop {
                 match pushes.recv().await {
@@ -189,6 +192,7 @@ impl Subscriptions {
                 }
             }
         };
+
         tokio::select! {
             biased;
             result = self.sync_channels(master, &subscriber, failures) => result,
@@ -202,12 +206,16 @@ impl Subscriptions {
         subscriber: &Subscriber,
         failures: &mut u32,
     ) -> Result<(), Fault> {
-        let (channels, feed) = (&self.channels, &self.feeds[master]);
+        let channels = &self.channels;
+        let feed = &self.feeds[master];
         // In paused time, an earlier disconnect can bear the present moment. It must not count, or
         // this would reconnect forever without letting the clock advance.
         let opened = clock::now().plus(Duration::from_nanos(1));
+
+        // A new connection has no subscriptions, so every channel counts as changed.
         feed.changed
             .replace(Some(channels.borrow().keys().cloned().collect()));
+
         // Whatever made the command connection useless probably affects this one too.
         while !self.engine.links()[master].disconnected_since(opened) {
             let changed = feed.changed.replace(Some(BTreeSet::new()));
@@ -221,6 +229,7 @@ impl Subscriptions {
                 *failures = 0;
             }
             self.set_wake_ups(master, WakeUps::On);
+
             if timeout(IDLE_TIMEOUT, feed.wake.notified()).await.is_err()
                 && channels.borrow().is_empty()
             {

@@ -62,11 +62,14 @@ pub(super) struct Supervisor {
 impl Supervisor {
     /// Keeps the master connected. Never returns.
     pub(super) async fn run_connection(&self) {
-        let (engine, master) = (&self.engine, self.master);
-        let (mut failures, mut flaps) = (0_u32, 0_u32);
+        let engine = &self.engine;
+        let master = self.master;
+        let mut failures = 0_u32;
+        let mut flaps = 0_u32;
         let mut replacement = None;
         // Before this moment, an error that suggests the wrong server does not replace the socket.
         let mut retire_from = Moment::ZERO;
+
         loop {
             let socket = match self.establish(replacement.take()).await {
                 Ok(socket) => socket,
@@ -74,6 +77,7 @@ impl Supervisor {
                     failures = failures.saturating_add(1);
                     let pause = backoff(failures, &fault);
                     self.set_status(master, Status::Down(fault));
+
                     // If it was refused as a duplicate of another master, retry as soon as that
                     // ends.
                     let has_twin = || engine.links().duplicate_of(master).is_some();
@@ -85,14 +89,19 @@ impl Supervisor {
                     continue;
                 }
             };
+
             failures = 0;
             let opened = clock::now();
+            // The new socket may lead to a restarted server, so its vote is suspended before it
+            // takes any request.
             self.admission.recheck(master);
             engine.handle_connected(master, opened);
+
             let (fault, next) = self.serve(&socket, &mut retire_from).await;
             replacement = next;
             self.retire(socket);
             self.set_status(master, Status::Reconnecting(fault));
+
             flaps = match clock::now().since(opened) < STABLE_AFTER {
                 true => flaps.saturating_add(1),
                 false => 0,
@@ -136,9 +145,8 @@ impl Supervisor {
         let notify = Arc::clone(&closed);
         let timeout = self.engine.core.settings.connect_timeout;
         let group = self.engine.group(self.master);
-        let (endpoint, on_end) = (&self.engine.endpoints[self.master], move || {
-            notify.notify_one()
-        });
+        let endpoint = &self.engine.endpoints[self.master];
+        let on_end = move || notify.notify_one();
         let (connected, primary) = group.connect(endpoint, timeout, on_end).await?;
         Ok(Socket {
             connected,
@@ -149,7 +157,8 @@ impl Supervisor {
 
     /// Opens a socket unless one is given, and checks that its server may vote.
     async fn establish(&self, opened: Option<Socket>) -> Result<Socket, Fault> {
-        let (engine, master) = (&self.engine, self.master);
+        let engine = &self.engine;
+        let master = self.master;
         let forget = |_: &Fault| engine.handle_handshake(master, None);
         let socket = match opened {
             Some(socket) => socket,
@@ -159,6 +168,8 @@ impl Supervisor {
         if let Some(fault) = &socket.connected.objection {
             return Err(fault.clone());
         }
+
+        // One server must not vote twice (R2), so both of its entries are taken down.
         let Some(twin) = engine.links().duplicate_of(master) else {
             return Ok(socket);
         };
@@ -169,6 +180,7 @@ impl Supervisor {
         if engine.links()[twin].is_up() {
             self.set_status(twin, Status::Down(same_as(master)));
         }
+
         // This fails all requests but deletes. Send those now, as there may never be another
         // socket.
         self.set_status(master, Status::Down(same_as(twin)));
@@ -182,16 +194,19 @@ impl Supervisor {
 
     /// Uses `socket` for as long as it works. Returns why it ended, and a replacement if one is open.
     async fn serve(&self, socket: &Socket, retire_from: &mut Moment) -> (Fault, Option<Socket>) {
-        let (engine, master) = (&self.engine, self.master);
+        let engine = &self.engine;
+        let master = self.master;
         // A batch's future is dropped only when the socket is retired.
         let mut in_flight = FuturesOrdered::new();
         let mut closed = pin!(socket.closed.notified());
-        let (group, endpoint) = (engine.group(master), &engine.endpoints[master]);
+        let group = engine.group(master);
+        let endpoint = &engine.endpoints[master];
         let timeout = engine.core.settings.connect_timeout;
         let mut failed_over =
             Box::pin(group.failed_over(endpoint, socket.primary.as_ref(), timeout));
         let mut moved = Box::pin(group.follow_cluster(socket.connected.connection.clone()));
         let mut replacement = None;
+
         loop {
             while let Some(batch) = engine.poll_batch(master) {
                 in_flight.push_back(socket.write(batch));
@@ -200,6 +215,8 @@ impl Supervisor {
                 let suspicion = engine.links()[master].suspicion();
                 replacement = suspicion.map(|silence| Box::pin(self.reopen(silence)));
             }
+
+            // Replies come first, so that a socket that answers is not replaced.
             let replies = tokio::select! {
                 biased;
                 replies = in_flight.next(), if !in_flight.is_empty() => replies,
@@ -211,12 +228,14 @@ impl Supervisor {
                 }
                 () = engine.sockets[master].notified() => None,
             };
+
             // Another supervisor takes this connection down when it finds the same server.
             if !engine.links()[master].is_up()
                 && let Err(fault) = engine.links()[master].check(Replay::Never)
             {
                 return (fault, None);
             }
+
             let values = match replies {
                 Some(Ok(values)) => values,
                 Some(Err(error)) => return (Fault::from_redis(error), None),
@@ -228,6 +247,8 @@ impl Supervisor {
                 *retire_from = now.plus(STABLE_AFTER);
                 return (fault, None);
             }
+
+            // The socket has answered, so it needs no replacement.
             replacement = None;
         }
     }

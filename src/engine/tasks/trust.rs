@@ -54,6 +54,7 @@ pub(super) async fn assess(
     if let Some(all) = known.iter().cloned().collect() {
         return all;
     }
+
     let both = known
         .into_iter()
         .zip(survey(admission, masters, since).await);
@@ -69,12 +70,16 @@ pub(super) async fn known(
     let engine = &admission.engine;
     let is_read_only = engine.core.settings.admission.policy == RestartPolicy::ReadOnly;
     let vote = || engine.links().check_voter(master, since);
+
     // The read may have overtaken the admission of a new connection.
     let is_pending = |fault: Fault| fault.kind() == FaultKind::NotAdmitted;
     let is_decided = || !vote().is_err_and(is_pending) || engine.links().is_settled();
     engine
         .wait_until(engine.connect_deadline(), is_decided)
         .await;
+
+    // The read needs the check that would follow a grant. A read-only handle makes that check even
+    // where a grant would go without.
     let check = match vote() {
         Err(fault) if is_read_only || fault.kind() == FaultKind::BadMarker => return None,
         Err(fault) => return Some(Trust::failed(fault)),
@@ -84,6 +89,7 @@ pub(super) async fn known(
     let Some(check) = check else {
         return Some(Trust::INTACT);
     };
+
     match engine
         .request(master, Command::Checked(Vec::new(), Some(check)))
         .await
@@ -108,6 +114,7 @@ async fn survey(admission: &AdmissionDriver, masters: Members, since: Moment) ->
             }
             Ok(snapshot) => {
                 let mut seen = snapshot.observation();
+                // The server does not say when it was flushed, so assume that it was just now.
                 if seen.marker.is_none() && snapshot.was_flushed() {
                     seen.server.uptime = Duration::ZERO;
                 }
@@ -118,9 +125,13 @@ async fn survey(admission: &AdmissionDriver, masters: Members, since: Moment) ->
             Err(fault) => Err(Trust::failed(fault)),
         }
     };
+
     engine.capacity(engine.connect_deadline()).await;
     let readings = join_all((0..config.masters).map(read)).await;
-    let is_in_use = masters.iter().any(|it| admission.admission(it).is_some());
+
+    let is_in_use = masters
+        .iter()
+        .any(|master| admission.admission(master).is_some());
     let age = clock::now().since(since);
     let judge = |master: usize| {
         let others = readings[..master].iter().chain(&readings[master + 1..]);

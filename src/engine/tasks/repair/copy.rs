@@ -28,11 +28,13 @@ pub(super) struct Copier<'a> {
 impl Copier<'_> {
     /// Copies one page, and returns the stage after it.
     pub(super) async fn copy(&self, stage: CopyStage) -> Result<CopyStage, Fault> {
-        let (engine, source) = (&self.repairs.engine, self.source);
+        let engine = &self.repairs.engine;
+        let source = self.source;
         let CopyStage::Counters(cursor) = stage else {
             self.copy_floors().await?;
             return Ok(stage.next(0));
         };
+
         let page = self
             .repairs
             .scan_fences(source, cursor, self.prefix())
@@ -40,25 +42,31 @@ impl Copier<'_> {
         let counters = page.locks.iter().map(|key| counter_of(key));
         let reads = counters.flat_map(|key| entry::read(&key));
         let replies = self.read(reads.collect()).await?;
+
         let mut values = Vec::new();
         // Each counter has two replies: to GET and to PTTL.
         for (index, reply) in replies.chunks_exact(2).enumerate() {
-            let name = |fault: Fault| {
-                let (key, master) = (counter_of(&page.locks[index]), source + 1);
+            let with_remedy = |fault: Fault| {
+                let key = counter_of(&page.locks[index]);
+                let master = source + 1;
                 let key = key.escape_ascii();
                 fault.explained(&format!("set or delete {key} on master {master}"))
             };
-            let value = parse_counter(&reply[0]).map_err(name)?.and_then(Fence::new);
+            let value = parse_counter(&reply[0])
+                .map_err(with_remedy)?
+                .and_then(Fence::new);
             self.repairs.check_jump(
                 self.jump,
                 &counter_of(&page.locks[index]),
                 value.map_or(0, Fence::number),
             )?;
+
             // Copy only permanent counters (PTTL is -1). One that expires is covered by its floor.
             if into_result(Some(reply[1].clone()))? == Value::Int(-1) {
                 values.extend(value.map(|value| (index, value)));
             }
         }
+
         let locks = Keys::of(page.locks);
         let raise = |target: usize| spread(&locks, &values, engine.links()[target].floors);
         self.write(raise).await?;
@@ -77,9 +85,11 @@ impl Copier<'_> {
         if !self.repairs.engine.links()[self.source].floors {
             return Ok(());
         }
+
         let keys = || (0..FLOORS).map(floor_key);
         let reads = keys().map(|key| ask(&[b"GET", &key]));
         let replies = self.read(reads.collect()).await?;
+
         let mut floors = Vec::new();
         for (key, reply) in keys().zip(&replies) {
             let value = parse_counter(reply)?;
@@ -92,7 +102,8 @@ impl Copier<'_> {
 
     /// Runs `commands` on the source. Fails if it may have lost data since the copy began.
     pub(super) async fn read(&self, commands: Vec<Cmd>) -> Result<Vec<Value>, Fault> {
-        let (repairs, source) = (self.repairs, self.source);
+        let repairs = self.repairs;
+        let source = self.source;
         let check = repairs.admission.continuity_check(source);
         let replies = match commands.is_empty() && check.is_none() {
             true => Ok(Value::Array(Vec::new())),
@@ -103,6 +114,7 @@ impl Copier<'_> {
                     .await
             }
         };
+
         repairs.admission.handle_checked(source, &replies);
         if repairs.source_id(source) != self.id {
             let master = source + 1;

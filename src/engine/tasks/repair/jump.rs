@@ -41,7 +41,8 @@ impl Repairs {
 
     /// Reads the clocks of the masters that have lost data. The inner error says why they give no floor.
     pub(super) async fn plan_jump(&self) -> Result<Result<Jump, Fault>, Fault> {
-        let (engine, at) = (&self.engine, clock::now());
+        let engine = &self.engine;
+        let at = clock::now();
         let lost = engine
             .voters()
             .iter()
@@ -65,7 +66,7 @@ impl Repairs {
         sources: &[Option<Source>],
     ) -> Result<Jump, Fault> {
         let mut sources = sources.iter().flatten();
-        if sources.any(|it| has_clock_gone_back(it.earlier_floor, jump.floor)) {
+        if sources.any(|source| has_clock_gone_back(source.earlier_floor, jump.floor)) {
             return Err(cannot_jump("an earlier jump is ahead of the clock"));
         }
         let recorded = self.floor.get().map_or(0, Fence::number);
@@ -96,53 +97,57 @@ impl Repairs {
     pub(super) async fn share_floor(&self) -> Vec<Answer> {
         let all = self.engine.core.all_masters();
         let sources = join_all(all.iter().map(|master| self.source(master))).await;
-        let highest = |scope: Scope| {
-            sources
-                .iter()
-                .flatten()
-                .filter_map(|it| it.repaired[scope as usize])
-                .max()
-        };
-        let share = async |master: usize| {
-            let source = sources[master].as_ref().ok_or_else(changed)?;
-            let own = |scope: Scope| source.repaired[scope as usize];
-            let scopes = [Scope::All, Scope::OwnPrefix]
-                .into_iter()
-                .filter(|scope| own(*scope).is_some());
-            if scopes.clone().all(|scope| own(scope) == highest(scope)) {
-                return Ok(());
-            }
-            let old = self.admission.read_marker(master, false).await?;
-            let is_same =
-                |it: &Marker| admission_of(*it) == source.id && !old.observation().lineage_changed;
-            let mut marker = old
-                .observation()
-                .marker
-                .filter(is_same)
-                .ok_or_else(changed)?;
-            if marker.since == ServerTime::ZERO {
-                marker.since = marker.since.long_before();
-            }
-            for scope in scopes {
-                let repaired = highest(scope).unwrap_or_default();
-                match self
-                    .raise_record(master, scope, &admission_of(marker), repaired)
-                    .await
-                {
-                    Err(fault)
-                        if fault.kind() == FaultKind::NoPermission
-                            && matches!(scope, Scope::All) => {}
-                    result => result?,
-                }
-            }
-            let is_written = self
-                .admission
-                .write_marker(master, &old, &old.with_marker(marker))
-                .await?;
-            self.admission.refresh(master).await;
-            is_written.then_some(()).ok_or_else(changed)
-        };
+        let share = async |master| self.share_floor_with(master, &sources).await;
         self.engine.on_each(all, share).await
+    }
+
+    /// Raises the floor of `master` to the highest of `sources`, in each scope in which it is intact.
+    async fn share_floor_with(
+        &self,
+        master: usize,
+        sources: &[Option<Source>],
+    ) -> Result<(), Fault> {
+        let source = sources[master].as_ref().ok_or_else(changed)?;
+        let own = |scope: Scope| source.repaired[scope as usize];
+        let highest = |scope: Scope| highest_repair(sources, scope);
+        let scopes = [Scope::All, Scope::OwnPrefix]
+            .into_iter()
+            .filter(|scope| own(*scope).is_some());
+        if scopes.clone().all(|scope| own(scope) == highest(scope)) {
+            return Ok(());
+        }
+
+        // The record will say that the master is intact, so it must still have the same data.
+        let old = self.admission.read_marker(master, false).await?;
+        let seen = old.observation();
+        let is_same = |marker: &Marker| admission_of(*marker) == source.id && !seen.lineage_changed;
+        let mut marker = seen.marker.filter(is_same).ok_or_else(changed)?;
+
+        // With the time zero, clients would skip the repair record, and so miss the floor.
+        if marker.since == ServerTime::ZERO {
+            marker.since = marker.since.long_before();
+        }
+
+        // The records go first: under the new marker, a master without them counts as unrepaired.
+        for scope in scopes {
+            let repaired = highest(scope).unwrap_or_default();
+            match self
+                .raise_record(master, scope, &admission_of(marker), repaired)
+                .await
+            {
+                // The ACL may allow only the record of this handle's prefix.
+                Err(fault)
+                    if fault.kind() == FaultKind::NoPermission && matches!(scope, Scope::All) => {}
+                result => result?,
+            }
+        }
+
+        let is_written = self
+            .admission
+            .write_marker(master, &old, &old.with_marker(marker))
+            .await?;
+        self.admission.refresh(master).await;
+        is_written.then_some(()).ok_or_else(changed)
     }
 
     /// Prepares the manual admission of a group that is the only master, and returns its marker.
@@ -155,19 +160,24 @@ impl Repairs {
         mut marker: Marker,
         cause: Option<QuarantineCause>,
     ) -> Result<Marker, Fault> {
-        let (engine, seen) = (&self.engine, old.observation());
+        let engine = &self.engine;
+        let seen = old.observation();
         let records = engine
             .query_many(0, repair_reads(&engine.core, 0).into())
             .await?;
+
+        // A group that is intact, and whose marker already vouches for its locks, keeps that
+        // marker.
         let valid = engine.core.settings.markers.membership(&seen, None);
-        let is_intact = valid.is_some_and(|it| {
-            it.since <= ServerTime::LONG_AGO
-                || self.handle_records(0, &admission_of(it), &records)[1].is_some()
+        let is_intact = valid.is_some_and(|member| {
+            member.since <= ServerTime::LONG_AGO
+                || self.handle_records(0, &admission_of(member), &records)[1].is_some()
         });
         let long_ago = seen.server.time.long_before();
-        if let Some(admitted) = valid.filter(|it| is_intact && it.since <= long_ago) {
+        if let Some(admitted) = valid.filter(|member| is_intact && member.since <= long_ago) {
             return Ok(admitted);
         }
+
         // That is the cause when `replicas` is new in the URL, unless the marker recorded a loss.
         let is_intact = is_intact || cause == Some(QuarantineCause::UnrecordedReplication);
         let jump = self
@@ -177,22 +187,35 @@ impl Repairs {
             .iter()
             .filter_map(|record| recorded_floor(parse::bytes(record)?));
         let floor = recorded.chain(jump).max();
+
+        // This time makes every release read the record, and so find the floor.
         if floor.is_some() {
             marker.since = long_ago;
         }
+
         // Version 0.1.1 needs a record even without a floor.
-        let (admission, repaired) = (admission_of(marker), Repaired { floor });
-        let own = (floor.is_some() && !engine.core.settings.prefix.is_empty())
+        let admission = admission_of(marker);
+        let repaired = Repaired { floor };
+        let own_scope = (floor.is_some() && !engine.core.settings.prefix.is_empty())
             .then_some(Scope::OwnPrefix);
-        for scope in [Scope::All].into_iter().chain(own) {
+        for scope in [Scope::All].into_iter().chain(own_scope) {
             match self.raise_record(0, scope, &admission, repaired).await {
                 Err(fault) if fault.kind() == FaultKind::NoPermission => {}
                 result => result?,
             }
         }
+
         jump.inspect(|_| self.report_jump());
         Ok(marker)
     }
+}
+
+/// The finished repair with the highest floor that any of `sources` has for `scope`.
+fn highest_repair(sources: &[Option<Source>], scope: Scope) -> Option<Repaired> {
+    let sources = sources.iter().flatten();
+    sources
+        .filter_map(|source| source.repaired[scope as usize])
+        .max()
 }
 
 fn cannot_jump(reason: &str) -> Fault {

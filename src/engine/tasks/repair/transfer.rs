@@ -5,7 +5,7 @@ use super::jump::Jump;
 use super::{Repairs, Scope, Source};
 use crate::master::restart::repair::{self, Repaired};
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{Members, RepairStep};
+use crate::quorum::{Fence, Members, RepairStep};
 use std::sync::Arc;
 
 #[derive(Clone, Copy)]
@@ -36,32 +36,23 @@ impl Transfer<'_> {
             admission,
             ..
         } = *self;
-        let (masters, ids) = (self.sources.len(), self.usable(scope, method));
+        let masters = self.sources.len();
+        let ids = self.usable(scope, method);
         let (needed, jump) = match method {
             Method::Copy => (RepairStep::sources_needed(masters), None),
             Method::Jump(jump) => (masters, Some(jump)),
             Method::AcceptLoss(jump) => (masters - 1, jump),
         };
-        let floors = self
-            .sources
-            .iter()
-            .flatten()
-            .filter_map(|source| source.repaired[scope as usize]?.floor);
-        // Intact masters cover a floor from before the loss, and a jump exceeds it.
-        let earlier = self
-            .sources
-            .iter()
-            .flatten()
-            .filter_map(|it| it.earlier_floor);
-        let floors = floors.chain(earlier.filter(|_| matches!(method, Method::AcceptLoss(_))));
-        let floor = floors.chain(jump.map(|jump| jump.floor)).max();
+        let floor = self.highest_floor(scope, method, jump);
 
+        // The record may hold the progress of another client, which this one continues.
         let (_, mut record) = repairs.swap_record(target, scope, &[]).await?;
         let mut stages = repair::decode(&record, admission, &ids);
         let repaired = loop {
             if let Some(repaired) = Repaired::parse(&record, admission) {
                 break repaired;
             }
+
             let next = match RepairStep::next(&stages, needed) {
                 RepairStep::Copy(source, stage) => {
                     let copier = Copier {
@@ -84,6 +75,7 @@ impl Transfer<'_> {
                     return Err(Fault::with_detail(FaultKind::Unrepaired, detail));
                 }
             };
+
             let wrote;
             (wrote, record) = repairs
                 .swap_record(target, scope, &[&record, next.as_bytes()])
@@ -92,11 +84,27 @@ impl Transfer<'_> {
                 return Ok(false);
             }
         };
+
         if jump.is_some() && repaired.floor.is_some() {
             repairs.report_jump();
         }
         repairs.set_complete(target, admission, repaired);
         Ok(repairs.admission.admission(target).as_ref() == Some(admission))
+    }
+
+    /// The clock floor that the target's record gets (invariant 3 of the parent module).
+    fn highest_floor(&self, scope: Scope, method: Method, jump: Option<Jump>) -> Option<Fence> {
+        let sources = || self.sources.iter().flatten();
+        let recorded = sources().filter_map(|source| source.repaired[scope as usize]?.floor);
+
+        // Intact masters cover a floor from before the loss, and a jump exceeds it.
+        let earlier = sources()
+            .filter_map(|source| source.earlier_floor)
+            .filter(|_| matches!(method, Method::AcceptLoss(_)));
+        recorded
+            .chain(earlier)
+            .chain(jump.map(|jump| jump.floor))
+            .max()
     }
 
     /// The ID of each master that may be copied from.

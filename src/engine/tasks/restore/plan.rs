@@ -107,11 +107,14 @@ impl Readings {
             may_repeat: false,
             jumps: false,
         };
+
         for restoration in &self.restorations {
             let number = match restoration.step() {
                 RestoreStep::Wait => return None,
                 RestoreStep::Raise(number) => number,
                 RestoreStep::MayRepeat(number) => {
+                    // The clock is above every lost token only if it has not gone back, and no
+                    // known token is ahead of it.
                     let highest = number.max(self.recorded).map_or(0, Fence::number);
                     let floor = self
                         .clock
