@@ -42,6 +42,7 @@ pub(super) async fn serve(
     let client = Rc::new(RefCell::new(client));
     let engine = Engine::new(core, endpoints, Rc::clone(&client));
     let tasks = Tasks::start(&engine);
+
     let (stop, stopping) = oneshot::channel();
     let driver = Driver {
         client,
@@ -51,6 +52,8 @@ pub(super) async fn serve(
     };
     // A task of its own, because waking a runtime's main future costs a system call.
     let driver = spawn_local(driver.run(requests));
+
+    // The driver keeps running during the drain, which needs it to send the deletes.
     let stopped = stopping.await.ok();
     tasks.admission.handle_stop();
     let _left_to_expire = tasks.drain(DRAIN_TIMEOUT).await;
@@ -70,15 +73,18 @@ impl Driver {
         let engine = Rc::clone(&self.engine);
         let mut requests = Vec::new();
         // The timer is only ever brought forward. One that fires early costs just an idle turn.
-        let (mut timer, mut armed) = (pin!(sleep(Duration::ZERO)), Moment::MAX);
+        let mut timer = pin!(sleep(Duration::ZERO));
+        let mut armed = Moment::MAX;
         // When the previous turn began, if it was a busy one.
         let mut busy_since = None;
+
         loop {
             let now = clock::now();
             if let Some(since) = busy_since {
                 self.client().handle_lag(now.since(since), now);
             }
             let per_turn = self.client().requests_per_turn(now);
+
             let due = self.client().poll_timeout(now);
             if due <= now {
                 // After a stall of this thread, the replies may be waiting in the sockets.
@@ -88,12 +94,14 @@ impl Driver {
                 timer.set(sleep(now.until(due)));
                 armed = due;
             }
+
             tokio::select! {
                 biased;
                 () = &mut timer, if armed != Moment::MAX => armed = Moment::MAX,
                 1.. = channel.recv_many(&mut requests, per_turn) => {}
                 () = engine.changed.notified() => {}
             }
+
             // Under load the channel is always ready, so yield to let the sockets write.
             let busy = requests.len() > 1;
             let began = clock::now();
@@ -113,6 +121,7 @@ impl Driver {
                 engine.handle_panic();
             }
         };
+
         let mut requests = requests.drain(..);
         // After a panic, continue with the next request.
         while requests.len() > 0 {
@@ -123,11 +132,14 @@ impl Driver {
             });
         }
         guarded(&mut || {
+            // Replies go before deadlines, so that those that arrived in time count.
             self.client().advance(now);
             if let Some(expired) = expired {
                 self.client().handle_time(expired);
                 self.client().advance(now);
             }
+
+            // The braces end the borrow of the client before the loop's body, which needs it too.
             while let Some(event) = { self.client().poll_event() } {
                 match event {
                     Event::Recheck(master) => self.tasks.admission.recheck_admission(master),
@@ -135,6 +147,7 @@ impl Driver {
                 }
             }
         });
+
         while let Some(master) = { self.client().poll_wake() } {
             engine.sockets[master].notify_one();
         }

@@ -34,6 +34,7 @@ impl EngineHandle {
         let core = Arc::new(Core::new(settings, addresses, sender));
         let (started, start) = mpsc::channel();
         let shared = Arc::clone(&core);
+
         #[cfg(test)]
         if crate::sys::simulated::is_active() {
             // The engine's tasks end with it, as they do with its thread.
@@ -47,6 +48,7 @@ impl EngineHandle {
                 thread: None,
             });
         }
+
         #[cfg(feature = "testing")]
         if crate::sys::runtime_time::is_followed() {
             // Paused time advances whenever its runtime is idle, so the engine must be part of it.
@@ -64,6 +66,7 @@ impl EngineHandle {
                 thread: None,
             });
         }
+
         let run = move || {
             let runtime = Builder::new_current_thread()
                 .enable_all()
@@ -73,10 +76,13 @@ impl EngineHandle {
                 Err(error) => return drop(started.send(Err(error))),
             };
             drop(started.send(Ok(runtime.handle().clone())));
+
+            // The last handle's `drop` waits for this to be dropped, so keep it until the shutdown.
             let _stopped = runtime.block_on(serve(shared, endpoints, requests));
             // Closes the sockets without waiting for a name lookup.
             runtime.shutdown_background();
         };
+
         let thread = crate::sys::thread::spawn("quorumlock", run);
         let thread = Some(thread.map_err(failed)?.thread().id());
         let runtime = start

@@ -26,6 +26,7 @@ impl Core {
             core: self,
             claim: Some(Arc::clone(&claim)),
         };
+
         let (caller, result) = oneshot::channel();
         self.send(Request::Acquire(Acquire {
             request: request.clone(),
@@ -34,6 +35,7 @@ impl Core {
         }));
         let result = result.await.map_err(|_| Self::failed())?;
         lock(&self.attempts).count(&result);
+
         // The validity is checked again, because the caller may have been slow to run (R8).
         if let Ok((lock, votes)) = &result
             && !lock.has_more_than(request.min_validity)

@@ -35,7 +35,9 @@ impl<'a> Subscription<'a> {
 
 impl Drop for Subscription<'_> {
     fn drop(&mut self) {
-        let (keys, mailbox, linger) = (self.keys.clone(), Arc::clone(&self.mailbox), self.linger);
+        let keys = self.keys.clone();
+        let mailbox = Arc::clone(&self.mailbox);
+        let linger = self.linger;
         if !self.core.is_forked() {
             self.core.post(Message::Unsubscribe(keys, mailbox, linger));
         }

@@ -69,8 +69,10 @@ impl<'a> Ticket<'a> {
                 WaiterEvent::Released(master, message) if self.is_behind_on(master) => {
                     // The reply to an earlier renewal may still arrive, on the other connection.
                     // A new mailbox discards it.
-                    (self.mailbox, self.turn) = (Arc::default(), None);
-                    (self.position, self.at_home) = (Position::First, Position::Unknown);
+                    self.mailbox = Arc::default();
+                    self.turn = None;
+                    self.position = Position::First;
+                    self.at_home = Position::Unknown;
                     self.room = (message != stable_hash(queue::ROOM)).then_some(0);
                     break;
                 }
@@ -84,20 +86,26 @@ impl<'a> Ticket<'a> {
                 _ => {}
             }
         }
+
         let announced = self.announced;
         if announced.iter().any(|master| self.is_behind_on(master)) {
-            (self.announced, self.renew_at) = (Members::NONE, now);
+            self.announced = Members::NONE;
+            self.renew_at = now;
         }
+
         if matches!(self.position, Position::Behind(_)) && self.turn.is_none() {
             let turn = Keys::One(queue::turn_of(&self.entry.key, &self.entry.id));
             self.turn = Some(Subscription::new(self.core, &turn, &self.mailbox));
         }
+
         if now >= self.renew_at {
             self.renew_at = now.plus(queue::RENEW_EVERY);
+            // Renewals do not pile up while the engine has yet to take the previous one.
             if !self.entry.is_submitted.swap(true, Ordering::Relaxed) {
                 self.submit(queue::Change::Stay(now.since(self.arrived)));
             }
         }
+
         match self.at_home {
             Position::First => Position::First,
             _ => self.position,
@@ -119,7 +127,8 @@ impl<'a> Ticket<'a> {
     }
 
     fn submit(&self, change: queue::Change) {
-        let (entry, mailbox) = (Arc::clone(&self.entry), Arc::clone(&self.mailbox));
+        let entry = Arc::clone(&self.entry);
+        let mailbox = Arc::clone(&self.mailbox);
         // A slow renewal is no reason to jump the queue, as long as the next one is not due.
         let renewal =
             matches!(change, queue::Change::Stay(_)) && self.position != Position::Joining;

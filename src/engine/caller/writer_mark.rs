@@ -21,7 +21,8 @@ pub(crate) struct WriterMark<'a> {
 
 impl<'a> WriterMark<'a> {
     pub(crate) fn new(core: &'a Core, key: Key) -> Self {
-        let (keys, token) = (Keys::One(key), core.tokens.draw());
+        let keys = Keys::One(key);
+        let token = core.tokens.draw();
         Self {
             core,
             claim: Claim::new(Kind::Shared, &Listed::WaitingWriter, keys, token, TTL_MS),

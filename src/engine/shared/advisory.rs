@@ -58,7 +58,8 @@ impl Advisory {
     }
 
     pub(crate) fn disabled_features(&self) -> Vec<DisabledFeature> {
-        let (mut disabled, now) = (lock(&self.disabled), clock::now());
+        let mut disabled = lock(&self.disabled);
+        let now = clock::now();
         disabled.retain(|_, until| now < *until);
         disabled.keys().copied().collect()
     }

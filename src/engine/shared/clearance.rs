@@ -38,7 +38,7 @@ impl Clearance {
         Self {
             sighting,
             began,
-            judgement: earlier.and_then(|it| it.judgement),
+            judgement: earlier.and_then(|earlier| earlier.judgement),
             not_before: Moment::ZERO,
             is_misdirected: false,
             is_watched: sighting.process.is_some(),
@@ -56,8 +56,8 @@ impl Clearance {
         config: &AdmissionConfig,
         waives: bool,
     ) {
-        let is_repeated =
-            earlier.is_some_and(|it| it.fault.is_some() && it.sighting == self.sighting);
+        let is_repeated = earlier
+            .is_some_and(|earlier| earlier.fault.is_some() && earlier.sighting == self.sighting);
         if let Some(process) = self.sighting.process {
             self.judgement = Some(Judgement::without_admission(
                 process,

@@ -147,7 +147,8 @@ impl Core {
     }
 
     pub(crate) fn memberships(&self) -> Vec<Membership> {
-        let (verdicts, now) = (lock(&self.verdicts), clock::now());
+        let verdicts = lock(&self.verdicts);
+        let now = clock::now();
         Vec::from_iter(verdicts.iter().map(|verdict| Membership::of(*verdict, now)))
     }
 
@@ -202,7 +203,8 @@ impl Core {
         request: &AcquireRequest,
         fences: &[Fence],
     ) -> Box<[Fence]> {
-        let (keys, prefix) = (request.keys.as_slice(), self.settings.prefix.len());
+        let keys = request.keys.as_slice();
+        let prefix = self.settings.prefix.len();
         let place = |name: &Key| keys.binary_search_by(|key| key[prefix..].cmp(name)).ok();
         let fence = |name| fences.get(place(name)?).copied();
         request.resources.iter().filter_map(fence).collect()

@@ -36,7 +36,8 @@ impl HeldLocks {
                 && state.is_held()
                 && state.update(|hold| hold.is_watched())
             {
-                let (missing, foreign) = (0, state.core.addresses.len());
+                let missing = 0;
+                let foreign = state.core.addresses.len();
                 state.record_answers(vec![Answer::Denied; foreign]);
                 state.lose(Loss::NotOurs { missing, foreign });
             }

@@ -134,6 +134,7 @@ impl WaitQueues {
         let mut state = lock(&self.0);
         let id = state.next_id;
         state.next_id += 1;
+
         let parked = match &keys {
             Keys::One(key) => {
                 state.line(key).singles.push_back(id);
@@ -149,6 +150,7 @@ impl WaitQueues {
             error: None,
         };
         state.waiters.insert(id, waiter);
+
         QueueEntry {
             queues: self,
             id,
@@ -282,33 +284,39 @@ impl State {
 
     /// Makes waiter `id` block exactly `blocked` (sorted) of its `keys`, and promotes the next ones.
     fn set_blocked(&mut self, id: u64, keys: &Keys, blocked: &[Key]) {
-        let (mut opened, next_id) = (Vec::new(), self.next_id);
+        let mut opened = Vec::new();
+        let next_id = self.next_id;
         for key in keys.iter() {
             let line = self.line(key);
             if blocked.binary_search(key).is_ok() {
                 line.sets.insert(id);
                 continue;
             }
+
             let was_first = line.first() == Some(id);
             if let Ok(index) = line.singles.binary_search(&id) {
                 line.singles.remove(index);
             }
             line.sets.remove(&id);
             line.parked.remove(&id);
+
             if line.first().is_none() && line.parked.is_empty() {
                 self.lines.remove(key);
             } else if was_first {
+                // Its obstacle applies only while a waiter from before now is left (invariant 4).
                 if let Some(latest) = &mut line.latest {
                     latest.valid_before = latest.valid_before.min(next_id);
                 }
                 opened.push(key);
             }
         }
+
         self.promote(&opened);
     }
 
     /// Notifies the new heads of lines whose first waiter has gone.
     fn promote(&mut self, opened: &[&Key]) {
+        // Parked waiters go in order of arrival, since each one that is admitted blocks later ones.
         while let Some((id, key)) = opened
             .iter()
             .filter_map(|key| Some((self.lines[*key].unblocked()?, *key)))
@@ -321,6 +329,7 @@ impl State {
                 self.post(id, WaiterEvent::Recheck);
             }
         }
+
         for key in opened {
             match self.first(key) {
                 Some(id) if self.waiters[&id].keys.len() == 1 => {
@@ -332,6 +341,7 @@ impl State {
         }
     }
 
+    /// What is ahead of waiter `id`. `u64::MAX` stands for a request that has not entered.
     fn ahead(&self, keys: &Keys, id: u64) -> Ahead {
         let lines = || keys.iter().filter_map(|key| self.lines.get(key));
         let singles: usize = lines()
@@ -342,9 +352,14 @@ impl State {
         if waiters == 0 && id == u64::MAX {
             return Ahead::default();
         }
+
+        // Of several lines, the one with the earliest head explains the wait.
         let observed = lines().filter_map(|line| Some((line.first()?, line.observation()?)));
         let observed = observed.filter(|(first, _)| *first <= id);
-        let latest = observed.min_by_key(|(first, _)| *first).map(|(_, it)| it);
+        let latest = observed
+            .min_by_key(|(first, _)| *first)
+            .map(|(_, observation)| observation);
+
         let is_conflict = latest.is_some_and(|latest| latest.obstacle.is_conflict());
         let (obstacle, is_fresh) = match latest {
             _ if !is_conflict && !self.held(keys).is_empty() => {
@@ -368,6 +383,7 @@ impl State {
             }
             None => (None, false),
         };
+
         Ahead {
             waiters,
             obstacle,
@@ -420,11 +436,15 @@ impl QueueEntry<'_> {
         let follows =
             |id: &&u64| state.waiters[*id].kind == kind && first_set.is_none_or(|set| *id < set);
         let behind = line.singles.iter().skip(1).take_while(follows);
-        let (mut invited, mut last) = (0, None);
+
+        let mut invited = 0;
+        let mut last = None;
         for (id, slot) in behind.zip(places) {
             state.post(*id, WaiterEvent::Room(slot));
-            (invited, last) = (invited + 1, Some(*id));
+            invited += 1;
+            last = Some(*id);
         }
+
         // A reader is not in the way of those that fit in beside it.
         if kind.owns_keys() || line.singles.back() > last.as_ref() || first_set.is_some() {
             state.observe(self.id, &self.keys, &Obstacle::LocalHolder);
