@@ -71,7 +71,8 @@ impl Election {
         lock.validate()?;
         // Read the holder first, only to learn whether the ACL allows holder records: without them,
         // observers could not see this candidate lead. The check gets at most half of the wait.
-        let (began, limit) = (clock::now(), self.wait.unwrap_or(Duration::MAX));
+        let began = clock::now();
+        let limit = self.wait.unwrap_or(Duration::MAX);
         if let Ok(Err(error)) = tokio::time::timeout(limit / 2, self.probe()).await
             && error.is_bad_configuration()
         {
@@ -120,7 +121,8 @@ impl Election {
         let Some(last) = last.map(|last| last.as_ref().map_err(Error::kind)) else {
             return self.leader().await;
         };
-        let (core, mailbox) = (self.redlock.core(), Arc::<Mailbox>::default());
+        let core = self.redlock.core();
+        let mailbox = Arc::<Mailbox>::default();
         core.check_open()?;
         let changes = Keys::One(holder::changes_of(&core.key_of(&self.name)?));
         let subscribe = || Subscription::new(core, &changes, &mailbox);
@@ -169,7 +171,8 @@ impl Election {
     }
 
     fn error(&self, answers: Vec<Answer>) -> Error {
-        let (core, feature) = (self.redlock.core(), DisabledFeature::HolderIdentity);
+        let core = self.redlock.core();
+        let feature = DisabledFeature::HolderIdentity;
         let forbidden = |answer: &&Answer| answer.fault_kind() == Some(FaultKind::NoPermission);
         let allowed = answers.len() - answers.iter().filter(forbidden).count();
         if allowed < core.quorum() && core.advisory.is_disabled(feature) {

@@ -83,7 +83,8 @@ impl Held {
 
     /// As [`Guard::proof_of`].
     pub fn proof_of(&self, resource: impl AsRef<[u8]>) -> Option<Proof> {
-        let (resource, token) = (resource.as_ref(), self.state.claim.token.clone());
+        let resource = resource.as_ref();
+        let token = self.state.claim.token.clone();
         Some(Proof::new(resource, self.fence_of(resource)?, token))
     }
 

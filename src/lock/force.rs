@@ -28,26 +28,32 @@ impl Redlock {
         &self,
         resource: impl AsRef<[u8]>,
     ) -> Result<Vec<MasterAnswer>, Error> {
-        let (core, resource) = (self.core(), name(resource));
+        let core = self.core();
+        let resource = name(resource);
         let key = core.key_of(&resource)?;
         core.voters().await?;
+
+        // Read first, so that nothing is deleted if some master has a value that is not a lock.
         let targets = (0..core.addresses.len()).map(|master| (master, Arc::clone(&key)));
         let entries = self.read_entries(targets.collect()).await?;
         let answer = |entry: Entry| entry.map_or_else(Answer::Failed, |_| Answer::Unanswered);
         let mut answers = core.label(entries.into_iter().map(answer).collect());
-        let has = |answers: &[MasterAnswer], kind| faults(answers).any(|fault| fault == kind);
+
+        let has_fault = |answers: &[MasterAnswer], kind| faults(answers).any(|fault| fault == kind);
         let has_quorum =
             |answers: &[MasterAnswer]| answers.len() - faults(answers).count() >= core.quorum();
+
         // A primary without its replicas would run the delete, although that cannot succeed.
-        let is_futile = has(&answers, FaultKind::Unconfirmed) && !has_quorum(&answers);
-        let outcome = if is_futile || has(&answers, FaultKind::WrongType) {
+        let is_futile = has_fault(&answers, FaultKind::Unconfirmed) && !has_quorum(&answers);
+        let outcome = if is_futile || has_fault(&answers, FaultKind::WrongType) {
             "nothing was deleted"
         } else {
             answers = core.force_release(key).await?;
             "the key may be gone on any master that the delete has reached"
         };
+
         let error = |kind, answers| Error::of_masters(kind, &Keys::One(resource), answers);
-        if has(&answers, FaultKind::WrongType) {
+        if has_fault(&answers, FaultKind::WrongType) {
             Err(error(ErrorKind::NotALock, answers))
         } else if has_quorum(&answers) {
             Ok(answers)
@@ -70,7 +76,8 @@ impl Redlock {
     /// # Cancel safety
     /// If the future is dropped, the counter may be raised on only some masters, which is harmless.
     pub async fn raise_fence(&self, resource: impl AsRef<[u8]>, seen: Fence) -> Result<(), Error> {
-        let (core, resource) = (self.core(), name(resource));
+        let core = self.core();
+        let resource = name(resource);
         let answers = core.raise_counter(core.key_of(&resource)?, seen).await?;
         if answers.iter().filter(|answer| answer.is_granted()).count() >= core.quorum() {
             return Ok(());

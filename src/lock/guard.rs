@@ -229,7 +229,8 @@ impl Guard {
         }
         core.lease(span)?;
         // Add the drift allowance and the timeout, up to the maximum TTL.
-        let (quorum_config, config) = (&core.settings.quorum_config, &core.settings.admission);
+        let quorum_config = &core.settings.quorum_config;
+        let config = &core.settings.admission;
         let ttl = quorum_config.ttl_to_leave(span, config.drift, config.longest_ttl);
         self.extend_by(core.lease(ttl)?).await
     }
@@ -266,7 +267,8 @@ impl Guard {
 
     /// Extends the lock by a validated lease.
     pub(crate) async fn extend_by(&self, lease: Lease) -> Result<Duration, Error> {
-        let (state, core) = (self.state(), &self.state().core);
+        let state = self.state();
+        let core = &self.state().core;
         if !self.is_held() {
             return Err(state.lost_error());
         }

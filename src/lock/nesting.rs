@@ -75,6 +75,7 @@ impl Nesting {
         if state.closed {
             return Err(Error::closed("the owner was closed"));
         }
+
         let State { outers, by_key, .. } = &mut *state;
         let known = |key| Some((key, *by_key.get(key)?));
         let Some((key, number)) = request.keys.iter().find_map(known) else {
@@ -83,6 +84,7 @@ impl Nesting {
         let Some(outer) = outers.get_mut(&number) else {
             unreachable!("a key is known only with its lock");
         };
+
         if let Some(loss) = outer.lock.loss() {
             return Err(Error::lost_by_owner(loss, &request.resources));
         }
@@ -92,6 +94,7 @@ impl Nesting {
             return Err(Error::bad_input(BadInput::NestedInPart { key }));
         }
         check(request, ttl, &outer.lock)?;
+
         outer.guards = outer.guards.saturating_add(1);
         Ok(Some((Arc::clone(&outer.lock), self.share(number))))
     }
@@ -100,10 +103,13 @@ impl Nesting {
     ///
     /// `None` if the owner is closed, or another of its tasks registered one of the keys first.
     pub(crate) fn register(self: &Arc<Self>, new: &Arc<LockState>) -> Option<Share> {
-        let (mut state, keys, number) = (lock(&self.state), &new.claim.keys, new.trace.number());
+        let mut state = lock(&self.state);
+        let keys = &new.claim.keys;
+        let number = new.trace.number();
         if state.closed || keys.iter().any(|key| state.by_key.contains_key(key)) {
             return None;
         }
+
         for key in keys.iter() {
             state.by_key.insert(Arc::clone(key), number);
         }
@@ -159,7 +165,8 @@ impl State {
 
 /// Checks that the `outer` lock satisfies a request.
 fn check(request: &AcquireRequest, ttl: Option<Duration>, outer: &LockState) -> Result<(), Error> {
-    let (least, lease) = (request.min_validity, outer.lease());
+    let least = request.min_validity;
+    let lease = outer.lease();
     let bad = if request.kind.owns_keys() && !outer.claim.kind.owns_keys() {
         BadInput::NestedUpgrade
     } else if request.fenced && outer.fences.is_empty() {
@@ -174,7 +181,8 @@ fn check(request: &AcquireRequest, ttl: Option<Duration>, outer: &LockState) -> 
         return Ok(());
     } else {
         // Too little validity is left until the next extension.
-        let (kind, resources) = (ErrorKind::TooSlow, &request.resources);
+        let kind = ErrorKind::TooSlow;
+        let resources = &request.resources;
         return Err(Error::of_masters(kind, resources, Vec::new()));
     };
     Err(Error::bad_input(bad))

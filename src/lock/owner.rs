@@ -101,8 +101,10 @@ impl Lock {
             let guard = Guard::new(Arc::clone(self.engine()), state);
             Ok::<_, Error>(Some(guard.with_share(share, &request.resources)))
         };
+
         let mut plain = pin!(self.clone().acquire());
         let guard = loop {
+            // Listen before looking, so that a lock that is registered in between is not missed.
             let mut changed = pin!(nesting.changed());
             changed.as_mut().enable();
             if let Some(nested) = nest()? {
@@ -115,6 +117,7 @@ impl Lock {
                 outcome = &mut plain => break outcome?,
             }
         };
+
         // Another task of this owner may have registered a lock meanwhile.
         loop {
             if let Some(share) = nesting.register(guard.state()) {

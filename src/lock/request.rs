@@ -97,6 +97,7 @@ impl Lock {
         if let Some(owner) = self.owner.clone() {
             return Box::pin(self.acquire_reentrant(&owner)).await;
         }
+
         // This stays one function for speed: a nested future is copied twice, and these are
         // kilobytes.
         let core = self.engine.core();
@@ -106,6 +107,7 @@ impl Lock {
             .validate()
             .and_then(|mut request| Ok((Slots::of(core, &mut request)?, request)));
         let (slots, request) = prepared.inspect_err(|error| trace.failed(error.kind()))?;
+
         let mut acquisition = Acquisition {
             room: Room::Slots(None),
             slots: slots.as_ref(),
@@ -122,6 +124,7 @@ impl Lock {
             WaitPolicy::Once => Box::pin(acquisition.try_once()).await,
             policy => acquisition.wait(policy).await,
         };
+
         let state = acquired.inspect_err(|error| trace.failed(error.kind()))?;
         let guard = Guard::new(Arc::clone(&self.engine), state);
         trace.acquired(&guard.state().trace, guard.state().valid_until());
@@ -293,20 +296,24 @@ impl Lock {
     pub(super) fn validate(&self) -> Result<AcquireRequest, Error> {
         let core = self.engine.core();
         core.check_open()?;
+
         let kind = self.kind()?;
         kind.check(self.options()).map_err(Error::bad_input)?;
         let keys = core.keys_of(&self.resources)?;
         if self.label.as_deref().map_or(0, str::len) > MAX_LABEL_BYTES {
             return Err(Error::bad_input(BadInput::LabelTooLong));
         }
+
         let lease = core.lease(core.ttl(self.ttl))?;
-        let (least, most) = (self.min_validity, lease.max_validity());
+        let least = self.min_validity;
+        let most = lease.max_validity();
         if least >= most {
             return Err(Error::bad_input(BadInput::ValidityOutOfReach {
                 least,
                 most,
             }));
         }
+
         let unlabelled = || core.settings.identify.then(Arc::default);
         Ok(AcquireRequest {
             resources: self.resources.clone(),

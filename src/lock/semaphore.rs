@@ -53,7 +53,8 @@ impl Slots {
 
     /// The slots that this handle does not hold, from a random one on.
     pub(super) fn unheld(&self, core: &Core) -> impl Iterator<Item = usize> {
-        let (keys, held) = (self.0.as_slice(), core.queue.held(&self.0));
+        let keys = self.0.as_slice();
+        let held = core.queue.held(&self.0);
         let start = usize::try_from(random::draw() >> 32).unwrap_or_default() % keys.len();
         (start..keys.len())
             .chain(0..start)
@@ -128,7 +129,8 @@ impl Acquisition<'_> {
     }
 
     async fn survey(&self, slots: &Slots, search: &mut SlotSearch) -> Result<(), Error> {
-        let (quorum_config, keys) = (self.core.settings.quorum_config, slots.0.clone());
+        let quorum_config = self.core.settings.quorum_config;
+        let keys = slots.0.clone();
         let left = clock::now().until(self.request.end());
         let timeout = self.timeout().min(left);
         let states = self.core.read_on_quorum(keys, timeout);

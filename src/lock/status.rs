@@ -51,7 +51,8 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        let (core, names) = (self.core(), names(resources));
+        let core = self.core();
+        let names = names(resources);
         core.keys_of(&names)?;
         let keys: Result<Vec<Key>, _> = names.iter().map(|name| core.key_of(name)).collect();
         self.read_status(&keys?).await
@@ -71,16 +72,19 @@ impl Redlock {
         let masters = core
             .all_masters()
             .iter()
-            .filter(|it| masters.contains(*it))
+            .filter(|master| masters.contains(*master))
             .collect();
         let trusts = core.assess(masters, clock::now()).await?;
         Ok(Certainty::of_absence(
-            trusts.iter().map(|it| it.certainty).collect(),
+            trusts.iter().map(|trust| trust.certainty).collect(),
         ))
     }
 
     async fn read_status(&self, keys: &[Key]) -> Result<Vec<Status>, Error> {
-        let (core, quorum_config) = (self.core(), self.core().settings.quorum_config);
+        let core = self.core();
+        let quorum_config = self.core().settings.quorum_config;
+
+        // The entries come back in this order: by resource, then by master, then these seven keys.
         let mut targets = Vec::new();
         for key in keys {
             let keys = [
@@ -97,20 +101,24 @@ impl Redlock {
                 (0..quorum_config.masters).flat_map(|master| keys.clone().map(|key| (master, key))),
             );
         }
+
         core.voters().await?;
         let began = clock::now();
         let entries = self.read_entries(targets).await?;
         let per_key = entries.as_chunks::<7>().0.chunks(quorum_config.masters);
+
+        // Assess the masters after the read, so that one that lost data just before it is doubted.
         let has_answered = |master: &usize| {
             let mut states = per_key
                 .clone()
-                .map(|it| KeyState::of(it[*master][0].clone()));
+                .map(|masters| KeyState::of(masters[*master][0].clone()));
             states.any(|state| !matches!(state, KeyState::Failed(_)))
         };
         let answered = (0..quorum_config.masters).filter(has_answered).collect();
         let trusts = core.assess(answered, began).await?;
         let memberships = core.memberships();
-        let master = |(index, entries): (usize, &[Entry; 7])| {
+
+        let master_status = |(index, entries): (usize, &[Entry; 7])| {
             let [lock, counter, record, writers, period, queues @ ..] = entries;
             MasterStatus {
                 index,
@@ -127,7 +135,7 @@ impl Redlock {
         };
         Ok(per_key
             .map(|entries| Status {
-                masters: entries.iter().enumerate().map(master).collect(),
+                masters: entries.iter().enumerate().map(master_status).collect(),
                 quorum: quorum_config.quorum(),
                 slots: Ok(Vec::new()),
             })
@@ -224,7 +232,7 @@ impl MasterStatus {
     fn evidence(&self) -> (Content<&[u8]>, Certainty) {
         let content = match (&self.state, self.state.live_readers()) {
             (_, Some(readers)) => {
-                Content::Readers(readers.tokens().map(|it| it.as_bytes()).collect())
+                Content::Readers(readers.tokens().map(|token| token.as_bytes()).collect())
             }
             (KeyState::Held { token, .. }, None) => Content::Exclusive(&**token),
             (KeyState::Free, None) => Content::Free,
@@ -382,7 +390,7 @@ impl Status {
             Ok(slots) if verdict == Verdict::Free && !slots.is_empty() => {
                 let worst = slots
                     .iter()
-                    .map(|it| it.1.certainty())
+                    .map(|(_, status)| status.certainty())
                     .fold(certainty, Ord::max);
                 let slots = slots.iter().map(|(slot, _)| *slot).collect();
                 (Verdict::Permits { slots }, worst)

@@ -159,6 +159,7 @@ impl Acquisition<'_> {
             };
             targets = targets.iter().flat_map(both).collect();
         }
+
         let entries = self.core.read(targets, timeout, self.request.end());
         let found: Vec<_> = entries.await?.into_iter().map(KeyState::of).collect();
         Ok(match self.request.kind.yields_to_writers() {
@@ -171,6 +172,7 @@ impl Acquisition<'_> {
     async fn read_conflicts(&mut self, refusal: &Refusal) -> Result<Vec<KeyState>, Error> {
         let quorum_config = self.core.settings.quorum_config;
         let states = self.read(refusal.conflicts.clone(), self.timeout()).await?;
+
         let count = |wanted| {
             states
                 .iter()
@@ -223,12 +225,14 @@ impl Acquisition<'_> {
 
     /// The error of a request that has no answer of its own, from what its queue has seen.
     async fn error_behind(&self, ahead: Ahead) -> Result<Error, Error> {
-        let (core, resources) = (self.core, &self.request.resources);
+        let core = self.core;
+        let resources = &self.request.resources;
         // The masters may have failed since.
         let outage = match ahead.obstacle {
             Some(_) if ahead.is_fresh => None,
             _ => core.outage(self.timeout()).await?,
         };
+
         let error = |kind, answers| core.error(kind, resources, answers);
         let error = match (outage, ahead.obstacle) {
             (Some(answers), _) => error(ErrorKind::Unreachable, answers),

@@ -30,14 +30,19 @@ impl Acquisition<'_> {
         &mut self,
         mut refusal: Box<Refusal>,
     ) -> Result<Arc<LockState>, Error> {
-        let (mut split, mut retried) = (SplitRetry::default(), false);
+        let mut split = SplitRetry::default();
+        let mut retried = false;
         let mut census = Census::new(self.core.settings.quorum_config.masters);
+
         let error = loop {
             let summary = refusal.summary;
             let found = match refusal.kind {
                 ErrorKind::Held => Some(self.occupancy(&refusal, &mut census).await?),
                 _ => None,
             };
+
+            // A master that was still connecting may complete a quorum, unless the lock has a
+            // holder. That is worth one retry, without a pause.
             let has_new_voter = (summary.reconnected || refusal.incomplete)
                 && found != Some(Occupancy::Held)
                 && !std::mem::replace(&mut retried, true)
@@ -46,6 +51,7 @@ impl Acquisition<'_> {
                 let Some(found) = found else {
                     break self.error(&refusal, refusal.kind);
                 };
+
                 let timed_out = summary.outcome == AcquireOutcome::TimedOut;
                 let mut decide = |found| {
                     split.handle_denial(found, timed_out, summary.round_time, random::draw())
@@ -54,6 +60,7 @@ impl Acquisition<'_> {
                 while action == SplitAction::Recheck {
                     action = decide(self.occupancy(&refusal, &mut census).await?);
                 }
+
                 match action {
                     SplitAction::Recheck | SplitAction::ReportHeld => {
                         break self.error(&refusal, refusal.kind);
@@ -66,6 +73,7 @@ impl Acquisition<'_> {
                     }
                 }
             }
+
             refusal = match self.attempt().await? {
                 Ok(lock) => return Ok(lock),
                 Err(refusal) => refusal,
@@ -99,6 +107,7 @@ impl Acquisition<'_> {
             }
         }
         let denials = self.read_conflicts(refusal).await?;
+
         let mut strongest = Occupancy::Free;
         for key in conflicting_keys(refusal) {
             census.begin();
@@ -106,6 +115,8 @@ impl Acquisition<'_> {
             for ((master, _), state) in conflicts.filter(|((_, named), _)| *named == key) {
                 census.handle_found(*master, state.found());
             }
+
+            // Read further masters for as long as the denials leave the question open.
             while let Some((masters, timeout)) = census.poll() {
                 let targets = masters.iter().map(|master| (master, Arc::clone(&key)));
                 let timeout = match timeout {
@@ -117,6 +128,7 @@ impl Acquisition<'_> {
                     census.handle_found(master, state.found());
                 }
             }
+
             strongest = strongest.max(census.occupancy());
             if strongest == Occupancy::Held {
                 break;

@@ -37,11 +37,16 @@ impl Acquisition<'_> {
         &mut self,
         policy: WaitPolicy,
     ) -> Result<Arc<LockState>, Error> {
-        let (core, began) = (self.core, clock::now());
-        let (retry, masters) = (core.settings.retry, core.settings.quorum_config.masters);
+        let core = self.core;
+        let began = clock::now();
+        let retry = core.settings.retry;
+        let masters = core.settings.quorum_config.masters;
         let waiter = Waiter::begin(retry, policy, masters, began);
         self.request.deadline = Some(waiter.deadline()).filter(|end| *end != Moment::MAX);
-        let (mut last_error, key) = (None, &self.request.keys.as_slice()[0]);
+
+        // A reader makes its first attempt outside the queue, if that overtakes nobody.
+        let mut last_error = None;
+        let key = &self.request.keys.as_slice()[0];
         let limit = || room::max_bypassing(core.advisory.contended.contains(key));
         if self.request.kind.tries_before_queueing()
             && let Some(_bypass) = core.queue.bypass(key, limit())
@@ -54,6 +59,7 @@ impl Acquisition<'_> {
                 Err(_) => {}
             }
         }
+
         let mut queued = Queued {
             waiter,
             began,
@@ -89,12 +95,17 @@ impl Queued<'_, '_> {
                 return Ok(Some(lock));
             }
         }
+
+        // If this handle holds the lock itself, wait for that release instead of asking the
+        // masters.
         let waiter = &mut self.waiter;
         if self.entry.waits_for_own() && !waiter.handle_local_holder(clock::now(), random::draw()) {
             return Ok(None);
         }
+
         while self.pause().await? {
-            let (acquisition, may_guess) = (&mut *self.acquisition, self.ticket.is_none());
+            let acquisition = &mut *self.acquisition;
+            let may_guess = self.ticket.is_none();
             let attempted = match acquisition.slots {
                 Some(slots) => Box::pin(acquisition.attempt_any_slot(slots, may_guess)).await,
                 None => acquisition.attempt().await,
@@ -136,9 +147,11 @@ impl Queued<'_, '_> {
 
     /// Returns whether there will be another attempt.
     async fn handle_refusal(&mut self, refusal: &Refusal) -> Result<bool, Error> {
-        let (acquisition, refused) = (&mut *self.acquisition, refusal.summary);
+        let acquisition = &mut *self.acquisition;
+        let refused = refusal.summary;
         self.entry.block(&conflicting_keys(refusal));
         self.entry.share_round_time(refused.round_time);
+
         let mut states = Vec::new();
         match self.waiter.handle_refusal(&refused, clock::now()) {
             Review::Fail => return Err(acquisition.error(refusal, refusal.kind)),
@@ -163,6 +176,7 @@ impl Queued<'_, '_> {
         if !acquisition.request.kind.yields_to_writers() {
             self.marks.handle_conflicts(&refusal.conflicts, &states);
         }
+
         if self.last_error.is_none() || refused.is_informative() {
             let error = acquisition.error(refusal, refusal.kind);
             let error = acquisition.explain(error, self.last_error.as_ref()).await?;
@@ -175,6 +189,7 @@ impl Queued<'_, '_> {
                 .on_refusal
                 .inspect(|callback| callback.call(&error));
         }
+
         Ok(self.waiter.schedule(&refused, clock::now(), random::draw()))
     }
 
@@ -190,6 +205,7 @@ impl Queued<'_, '_> {
             let renew_at = self
                 .marks
                 .poll(self.acquisition.core, self.waiter.wants_marks(), now);
+
             match self.waiter.poll(now) {
                 Step::GiveUp => return Ok(false),
                 Step::SleepUntil(due) => Box::pin(self.sleep_until(due.min(renew_at))).await?,
@@ -205,7 +221,8 @@ impl Queued<'_, '_> {
 
     /// Follows the shared queue, and listens for releases unless others are ahead in it.
     fn follow_queue(&mut self, now: Moment) {
-        let (acquisition, core) = (&*self.acquisition, self.acquisition.core);
+        let acquisition = &*self.acquisition;
+        let core = self.acquisition.core;
         self.waiter.handle_contention(|| acquisition.is_contended());
         if !self.waiter.wants_place() {
             self.ticket = None;
@@ -213,12 +230,14 @@ impl Queued<'_, '_> {
             let keys = &acquisition.request.keys;
             self.ticket = Ticket::new(core, keys, acquisition.request.kind, self.began);
         }
+
         let ticket = self.ticket.as_mut();
         let position = ticket.map_or(Position::Unknown, |ticket| ticket.poll(now));
         self.waiter.handle_position(position, now);
         if matches!(position, Position::Behind(_)) && self.entry.ahead().obstacle.is_none() {
             self.entry.share(&Obstacle::RemoteWaiters);
         }
+
         if !self.waiter.is_next() {
             self.stop_listening();
         } else if self.waiter.refusals() > 0
@@ -226,7 +245,8 @@ impl Queued<'_, '_> {
             && self.subscription.is_none()
         {
             self.waiter.handle_subscribing();
-            let (keys, mailbox) = (acquisition.watched(), &self.entry.mailbox);
+            let keys = acquisition.watched();
+            let mailbox = &self.entry.mailbox;
             self.subscription = Some(Subscription::new(core, keys, mailbox));
         }
     }
@@ -253,7 +273,8 @@ impl Queued<'_, '_> {
     }
 
     fn warn(&mut self, now: Moment) {
-        let (core, trace) = (self.acquisition.core, &self.acquisition.trace);
+        let core = self.acquisition.core;
+        let trace = &self.acquisition.trace;
         let is_own = || !core.queue.held(&self.acquisition.request.keys).is_empty();
         if now >= self.long_at {
             self.long_at = Moment::MAX;
@@ -287,7 +308,8 @@ fn has_cause(refusal: &Refusal) -> bool {
         .answers
         .iter()
         .filter(|answer| answer.fault_kind().is_some());
-    let (summary, tally) = (refusal.summary, refusal.summary.tally);
+    let summary = refusal.summary;
+    let tally = refusal.summary.tally;
     summary.is_informative() || summary.held || failed.count() > tally.masters() - tally.quorum()
 }
 

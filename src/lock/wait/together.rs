@@ -25,20 +25,26 @@ impl Acquisition<'_> {
                 Err(failure) => return Box::pin(self.resolve(failure)).await,
             }
         }
-        let (keys, kind) = (self.request.keys.clone(), self.request.kind);
+
+        let keys = self.request.keys.clone();
+        let kind = self.request.kind;
         let entry = self.core.tries.enter(keys, kind);
         if !entry.is_head() {
             if let Some(lock) = Box::pin(self.follow(&entry)).await? {
                 return Ok(lock);
             }
+            // That refusal is out of date after the wait.
             refusal = None;
         }
+
+        // The arrivals are counted before the masters are read (invariant 1).
         let lead = entry.is_head().then(|| (entry.arrivals(), entry));
         let result = match (self.slots, refusal) {
             (Some(slots), _) => self.try_any_slot(slots).await,
             (None, Some(refusal)) => Box::pin(self.resolve(refusal)).await,
             (None, None) => self.try_once().await,
         };
+
         match (lead, &result) {
             (Some((_, entry)), Ok(_)) => drop(self.invite(&entry)),
             (Some((arrivals, entry)), Err(error)) => entry.share_error(error, arrivals),
@@ -54,6 +60,7 @@ impl Acquisition<'_> {
             let posted = tokio::time::timeout(clock::now().until(end), entry.mailbox.posted());
             let is_overdue = posted.await.is_err();
             self.core.check_open()?;
+
             // Read first, so that whatever the previous head has shared is seen below.
             let is_head = entry.is_head();
             if let Some(lock) = self.use_room(entry).await? {
