@@ -226,7 +226,8 @@ impl Redlock {
     /// # Cancel safety
     /// A dropped future may have changed some masters.
     pub async fn set_max_ttl(&self, ttl: Duration) -> Result<Vec<MasterAnswer>, Error> {
-        let (settings, ttl) = (&self.core().settings, stored_max_ttl(ttl));
+        let settings = &self.core().settings;
+        let ttl = stored_max_ttl(ttl);
         if !settings.markers.accepts(ttl) {
             return Err(Error::configuration(format!(
                 "clients with these settings would refuse a maximum TTL of {ttl:?}; first give it to all of them, and to this one, as the next maximum TTL (`Builder::next_max_ttl`)"

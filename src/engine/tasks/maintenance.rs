@@ -35,6 +35,7 @@ impl Maintenance {
             Err(fault) => Err(explain_timeout(&self.engine, master, fault)),
         };
         let results = join_all(masters.clone().map(read)).await;
+
         let mut state = State::new(editor.with_policy(policy));
         masters.for_each(|master| state.restart(master));
         for (master, result) in results.into_iter().enumerate() {
@@ -52,9 +53,13 @@ impl Maintenance {
     /// Runs the admission under `policy`, writing only to copies of the markers.
     pub(crate) async fn diagnose(&self, policy: RestartPolicy) -> Vec<Diagnosis> {
         let mut state = self.survey(policy).await;
-        let (masters, now) = (0..self.engine.quorum_config.masters, clock::now());
+        let masters = 0..self.engine.quorum_config.masters;
+        let now = clock::now();
+
+        // Note what is really stored, before the orders edit the copies.
         let marker = |master| state.snapshot(master)?.observation().marker;
         let stored = Vec::from_iter(masters.clone().map(marker));
+
         while let Some((master, order)) = masters
             .clone()
             .find_map(|master| Some((master, state.machine.poll(master, now)?)))
@@ -64,51 +69,68 @@ impl Maintenance {
                 state.handle_result(master, Ok(new), now);
             }
         }
-        let diagnose =
-            async |master: usize| {
-                if let Err(fault) = self.engine.links()[master].check(Replay::Never) {
-                    return Diagnosis {
-                        fault: Some(fault),
-                        ..Diagnosis::default()
-                    };
-                }
-                let (voter, stored) = (state.voter(master), stored[master]);
-                let snapshot = state.snapshot(master);
-                let is_unconfirmed =
-                    voter.fault.as_ref().map(Fault::kind) == Some(FaultKind::Unconfirmed);
-                Diagnosis {
-                    membership: Membership::of(voter.verdict, now),
-                    fault: voter.check(now).err().or(voter.fault),
-                    max_ttl: stored.map(|marker| marker.longest_ttl),
-                    was_admitted: stored.is_some_and(|marker| marker.state == MarkerState::Member),
-                    replicated: snapshot.is_some_and(|snapshot| snapshot.report.replicated),
-                    records_links: self.engine.group(master).can_have_rival().then(
-                        || match snapshot {
-                            Some(snapshot) => snapshot.report.replication.links.is_some(),
-                            None => self.engine.links()[master].lists_links,
-                        },
-                    ),
-                    needs_repair: match state.readmission(master) {
-                        Some(admission) => !self.repairs.is_repaired(master, &admission).await,
-                        None => false,
-                    },
-                    periods_from: self
-                        .periods_from(master, state.machine.admitted(master, Moment::MAX))
-                        .await,
-                    // Without its replicas, a further request would only wait for them again.
-                    bounded: match is_unconfirmed {
-                        true => None,
-                        false => self.repairs.is_bounded(master).await,
-                    },
-                }
-            };
+
+        let diagnose = async |master: usize| {
+            self.diagnose_master(master, &state, stored[master], now)
+                .await
+        };
         join_all(masters.map(diagnose)).await
+    }
+
+    /// Describes `master` by the `state` in which the admission has ended, and by its `stored` marker.
+    async fn diagnose_master(
+        &self,
+        master: usize,
+        state: &State,
+        stored: Option<Marker>,
+        now: Moment,
+    ) -> Diagnosis {
+        if let Err(fault) = self.engine.links()[master].check(Replay::Never) {
+            return Diagnosis {
+                fault: Some(fault),
+                ..Diagnosis::default()
+            };
+        }
+
+        let voter = state.voter(master);
+        let snapshot = state.snapshot(master);
+        let is_unconfirmed = voter.fault.as_ref().map(Fault::kind) == Some(FaultKind::Unconfirmed);
+        let records_links = || match snapshot {
+            Some(snapshot) => snapshot.report.replication.links.is_some(),
+            None => self.engine.links()[master].lists_links,
+        };
+
+        Diagnosis {
+            membership: Membership::of(voter.verdict, now),
+            fault: voter.check(now).err().or(voter.fault),
+            max_ttl: stored.map(|marker| marker.longest_ttl),
+            was_admitted: stored.is_some_and(|marker| marker.state == MarkerState::Member),
+            replicated: snapshot.is_some_and(|snapshot| snapshot.report.replicated),
+            records_links: self
+                .engine
+                .group(master)
+                .can_have_rival()
+                .then(records_links),
+            needs_repair: match state.readmission(master) {
+                Some(admission) => !self.repairs.is_repaired(master, &admission).await,
+                None => false,
+            },
+            periods_from: self
+                .periods_from(master, state.machine.admitted(master, Moment::MAX))
+                .await,
+            // Without its replicas, a further request would only wait for them again.
+            bounded: match is_unconfirmed {
+                true => None,
+                false => self.repairs.is_bounded(master).await,
+            },
+        }
     }
 
     /// The earliest start of a period that `master` is a witness for, if it has lost data.
     async fn periods_from(&self, master: usize, marker: Option<Marker>) -> Option<SystemTime> {
-        let has_lost = |it: &Marker| it.since > ServerTime::LONG_AGO;
-        let (core, marker) = (&self.engine.core, marker.filter(has_lost)?);
+        let has_lost = |marker: &Marker| marker.since > ServerTime::LONG_AGO;
+        let core = &self.engine.core;
+        let marker = marker.filter(has_lost)?;
         let reads = witness_keys(core, master).map(|key| ask(&[b"GET", &key]));
         let records = self.engine.query_many(master, reads.into()).await;
         let since = Some(as_witness(marker, &records.unwrap_or_default()))
@@ -126,26 +148,32 @@ impl Maintenance {
     pub(crate) async fn admit(&self, masters: Members) -> Vec<Answer> {
         let editor = self.engine.core.settings.markers;
         let is_stated = self.engine.core.settings.is_max_ttl_stated;
+
+        // Another maximum TTL is replaced only if the operator has stated this one.
         let mut before = self.diagnose(RestartPolicy::Usual).await;
-        let is_disputed = |it: &Diagnosis| it.max_ttl.is_some_and(|ttl| !editor.accepts(ttl));
+        let is_disputed =
+            |diagnosis: &Diagnosis| diagnosis.max_ttl.is_some_and(|ttl| !editor.accepts(ttl));
         if before.iter().any(is_disputed) {
             if !is_stated {
                 let faults = before
                     .iter()
-                    .map(|it| it.fault.clone().filter(|_| is_disputed(it)));
+                    .map(|diagnosis| diagnosis.fault.clone().filter(|_| is_disputed(diagnosis)));
                 return faults
-                    .map(|it| it.map_or(Answer::Unanswered, Answer::Failed))
+                    .map(|fault| fault.map_or(Answer::Unanswered, Answer::Failed))
                     .collect();
             }
             // A marker with another maximum TTL is not judged, and so shows no quarantine.
             self.replace_max_ttl(masters, &before).await;
             before = self.diagnose(RestartPolicy::Usual).await;
         }
+
+        // Masters that are all new first go through the steps of a new deployment.
         let state = self.survey(RestartPolicy::Usual).await;
         let writes: &[Write] = match state.machine.is_new() {
             true => &[Write::Claim, Write::Commit, Write::AdmitByHand],
             false => &[Write::AdmitByHand],
         };
+
         let change = async |master, old: &Snapshot| {
             if !is_stated {
                 self.check_max_ttl(old)?;
@@ -155,6 +183,7 @@ impl Maintenance {
                 .map(|write| Order::new(*write, None, &editor.config()));
             let apply = |old, order| state.edit(master, order, &old).unwrap_or(old);
             let new = orders.fold(old.clone(), apply);
+
             match new.observation().marker {
                 Some(marker)
                     if marker.since == ServerTime::LONG_AGO && self.engine.core.is_sole_group() =>
@@ -165,6 +194,7 @@ impl Maintenance {
                 _ => Ok(new),
             }
         };
+
         let answers = self.rewrite(masters, change).await;
         self.report_admission(&before, &answers);
         answers
@@ -174,16 +204,19 @@ impl Maintenance {
     /// master that had another `before`.
     async fn replace_max_ttl(&self, masters: Members, before: &[Diagnosis]) {
         let editor = self.engine.core.settings.markers;
+        // While the maximum TTL is being changed, keep to the value that other masters have.
         let accepted = before
             .iter()
-            .filter_map(|it| it.max_ttl)
+            .filter_map(|diagnosis| diagnosis.max_ttl)
             .find(|ttl| editor.accepts(*ttl));
         let new = accepted.unwrap_or(editor.current_max_ttl());
+
         let other = |master: usize| before[master].max_ttl.filter(|ttl| !editor.accepts(*ttl));
         let targets = masters.iter().filter(|master| other(*master).is_some());
         let change =
             async |_, old: &Snapshot| Ok(old.with_max_ttl(new).unwrap_or_else(|| old.clone()));
         let answers = self.rewrite(targets.collect(), change).await;
+
         for (master, answer) in answers.iter().enumerate() {
             let Some(old) = other(master) else { continue };
             let number = master + 1;
@@ -207,7 +240,7 @@ impl Maintenance {
             .zip(answers)
             .filter(|(_, answer)| answer.is_granted());
         for ((number, diagnosis), _) in admitted {
-            if before.iter().all(|it| it.max_ttl.is_none()) {
+            if before.iter().all(|diagnosis| diagnosis.max_ttl.is_none()) {
                 let max_ttl = self.engine.core.settings.markers.current_max_ttl();
                 self.engine.notice(format!(
                     "recorded a maximum TTL of {max_ttl:?}, which all clients must use. The \
@@ -249,6 +282,7 @@ impl Maintenance {
         if !changed.iter().all(Answer::is_granted) {
             return changed;
         }
+
         // Read all markers again: a master that restarted meanwhile may have been given the old
         // value, copied from one that was not changed yet.
         let confirm = async |master| {

@@ -69,6 +69,7 @@ impl Tasks {
             admission,
             repairs,
         });
+
         tasks.spawn(async |tasks| tasks.admission.run_admission().await);
         tasks.spawn(async |tasks| tasks.repairs.run_repairs().await);
         for master in 0..engine.quorum_config.masters {
@@ -89,7 +90,8 @@ impl Tasks {
     pub(super) fn restore(self: &Rc<Self>, acquire: Acquire, now: Moment) {
         let tasks = Rc::clone(self);
         let mut restore = Box::pin(async move {
-            let (engine, request) = (&tasks.engine, &acquire.request);
+            let engine = &tasks.engine;
+            let request = &acquire.request;
             let left = now.until(request.end());
             let timeout = engine.quorum_config.timeout_for(request.lease.ttl());
             let restored = tasks
@@ -140,9 +142,11 @@ impl Tasks {
 
     /// Waits until no cleanup is pending, at most for `limit`, and returns what is left.
     pub(super) async fn drain(&self, limit: Duration) -> PendingCleanup {
-        let (engine, deadline) = (&self.engine, clock::now().plus(limit));
+        let engine = &self.engine;
+        let deadline = clock::now().plus(limit);
         // Tasks that earlier jobs spawned get to queue their deletes.
         tokio::task::yield_now().await;
+
         loop {
             let now = clock::now();
             let deletes = |link: &Link| link.pending_cleanup(now);
@@ -156,6 +160,7 @@ impl Tasks {
             {
                 return remaining;
             }
+
             let due = deadline.min(now.plus(EXPIRY_CHECK));
             until(due, engine.progress.notified()).await;
         }

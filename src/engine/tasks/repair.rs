@@ -121,12 +121,13 @@ impl Repairs {
 
     pub(super) async fn is_repaired(&self, master: usize, admission: &Arc<str>) -> bool {
         let records = self.read_records(master).await;
-        records.is_some_and(|it| self.handle_records(master, admission, &it)[1].is_some())
+        records.is_some_and(|records| self.handle_records(master, admission, &records)[1].is_some())
     }
 
     /// Repairs masters in the background as their quarantines end. Never returns.
     pub(super) async fn run_repairs(&self) {
-        let (mut due, mut pause) = (Moment::MAX, MIN_PAUSE);
+        let mut due = Moment::MAX;
+        let mut pause = MIN_PAUSE;
         loop {
             let wake = pin!(self.wake.notified());
             let changed = pin!(self.admission.changed.notified());
@@ -135,12 +136,14 @@ impl Repairs {
                 true => MIN_PAUSE,
                 false => MAX_PAUSE.min(pause * 2),
             };
+
             due = Moment::MAX;
             if !self.enabled.get()
                 || self.engine.core.settings.admission.policy == RestartPolicy::ReadOnly
             {
                 continue;
             }
+
             self.running.set(true);
             for master in self.engine.voters().iter() {
                 if !matches!(self.repair(master, false).await, Ok(true)) {
@@ -154,7 +157,9 @@ impl Repairs {
 
     /// Waits until no master is quarantined, repairs all of them, and gives each the highest counters.
     pub(crate) async fn repair_all(&self, accept_loss: bool) -> Vec<Answer> {
-        let (engine, all) = (&self.engine, self.engine.core.all_masters());
+        let engine = &self.engine;
+        let all = self.engine.core.all_masters();
+
         // A restart that has not broken the connection yet must not be reported as repaired.
         for master in all.iter() {
             self.admission.recheck_admission(master);
@@ -162,6 +167,7 @@ impl Repairs {
         engine.settled(engine.core.settings.connect_timeout).await;
         let done = || !is_worth_waiting(&engine.core.memberships());
         engine.wait_until(Moment::MAX, done).await;
+
         let repair = async |master| {
             let periods = self.repair_periods(master).await;
             while !self.repair(master, accept_loss).await? {}
@@ -171,6 +177,7 @@ impl Repairs {
         if all.len() == 1 || !repaired.iter().all(Answer::is_granted) {
             return repaired;
         }
+
         // After a change of the master list, a token may be on fewer masters than a quorum, and no
         // record shows that. Any quorum still includes one of them, so copy from the first quorum.
         let copy_to_all = async |source| match source < self.engine.quorum_config.quorum() {
@@ -254,16 +261,14 @@ impl Repairs {
         let Some(admission) = self.unrepaired(target) else {
             return Ok(true);
         };
+
+        // Reading the sources includes the target's own record, which may show that it is repaired.
         let sources = join_all((0..masters).map(|master| self.source(master))).await;
         if self.unrepaired(target).is_none() {
             return check_voter().map(|()| true);
         }
-        let transfer = Transfer {
-            repairs: self,
-            target,
-            admission: &admission,
-            sources: &sources,
-        };
+
+        // The counters count as lost only if every master has answered: a silent one may have them.
         let intact = sources
             .iter()
             .flatten()
@@ -278,6 +283,14 @@ impl Repairs {
             (jump, true) => Method::AcceptLoss(jump.and_then(Result::ok)),
             (Some(jump), false) => Method::Jump(self.check_earlier_jumps(jump?, &sources)?),
             (None, false) => Method::Copy,
+        };
+
+        // If the widest scope is forbidden or lacks sources, this handle's prefix may still do.
+        let transfer = Transfer {
+            repairs: self,
+            target,
+            admission: &admission,
+            sources: &sources,
         };
         let result = transfer.run(self.widest_scope(), method).await;
         match result.as_ref().map_err(Fault::kind) {
@@ -360,13 +373,13 @@ struct Source {
 /// Whether time alone will let another master vote. An undecided one may depend on a master that
 /// is down or unwatched, and then the repair fails anyway.
 fn is_worth_waiting(masters: &[Membership]) -> bool {
-    let has_failed = |it: &Membership| {
+    let has_failed = |membership: &Membership| {
         matches!(
-            it,
+            membership,
             Membership::Unknown | Membership::BadMarker | Membership::Unwatched
         )
     };
-    masters.iter().any(|it| match it {
+    masters.iter().any(|membership| match membership {
         Membership::Quarantined { .. } => true,
         Membership::Undecided { .. } => !masters.iter().any(has_failed),
         _ => false,

@@ -22,6 +22,7 @@ impl Repairs {
         let Some(marker) = self.source_id(target).and(self.admission.marker(target)) else {
             return Ok(());
         };
+
         let mut is_permitted = false;
         // The second is for users who can read only that record.
         for scope in [self.widest_scope(), Scope::OwnPrefix] {
@@ -32,6 +33,7 @@ impl Repairs {
                 Ok(()) => is_permitted = true,
             }
         }
+
         if !is_permitted {
             self.engine.notice(NOT_PERMITTED);
         }
@@ -52,10 +54,12 @@ impl Repairs {
     }
 
     async fn copy_periods(&self, target: usize, marker: Marker, scope: Scope) -> Result<(), Fault> {
-        let (engine, targets) = (&self.engine, Members::from_iter([target]));
+        let engine = &self.engine;
+        let targets = Members::from_iter([target]);
         if marker.since <= ServerTime::LONG_AGO {
             return Ok(());
         }
+
         let mut sources = Vec::new();
         for source in engine.core.all_masters().without(targets).iter() {
             // One that is down fails the repair by itself.
@@ -73,6 +77,8 @@ impl Repairs {
                 return Err(changed());
             }
         }
+
+        // The target is now a witness as far back as enough of its sources are.
         if let Some(since) = witness_since(sources, engine.quorum_config.masters) {
             let key = &witness_keys(&engine.core, target)[scope as usize];
             let known = as_witness(marker, &[engine.query(target, ask(&[b"GET", key])).await?]);
@@ -89,7 +95,8 @@ impl Repairs {
 impl Copier<'_> {
     /// Returns since when the source was a witness before the copy.
     async fn copy_periods(&self) -> Result<ServerTime, Fault> {
-        let (engine, source) = (&self.repairs.engine, self.source);
+        let engine = &self.repairs.engine;
+        let source = self.source;
         let get = |key: &Vec<u8>| ask(&[b"GET", key]);
         let since = match self.repairs.admission.marker(source) {
             Some(marker) if marker.since > ServerTime::ZERO => {
@@ -99,25 +106,25 @@ impl Copier<'_> {
             // An unwatched master is assumed never to lose data.
             _ => ServerTime::ZERO,
         };
+
         let prefix = period_record_of(self.prefix());
         let mut cursor = 0;
         loop {
-            let (next, mut keys) = scanned(
-                &engine
-                    .query(source, scan(cursor, "quorumlock:done:*"))
-                    .await?,
-            )?;
+            let page = scan(cursor, "quorumlock:done:*");
+            let (next, mut keys) = scanned(&engine.query(source, page).await?)?;
             keys.retain(|key| key.starts_with(&prefix));
-            let (replies, mut records) =
-                (self.read(keys.iter().map(get).collect()).await?, Vec::new());
+
+            let replies = self.read(keys.iter().map(get).collect()).await?;
+            let mut records = Vec::new();
             for (key, reply) in keys.into_iter().zip(replies) {
-                let start =
-                    parse::text(&parse::into_result(Some(reply))?).and_then(|it| it.parse().ok());
+                let record = parse::into_result(Some(reply))?;
+                let start = parse::text(&record).and_then(|text| text.parse().ok());
                 records.extend(start.map(|start| (key, start)));
             }
             if !records.is_empty() {
                 self.write(|_| raise_keys(&records)).await?;
             }
+
             cursor = next;
             if cursor == 0 {
                 return Ok(since);
