@@ -285,7 +285,8 @@ impl Request {
                 &mut self.command
             && check.as_ref().is_some_and(|own| latest.advances(own))
         {
-            (*check, held.offset) = (Some(Arc::clone(latest)), None);
+            *check = Some(Arc::clone(latest));
+            held.offset = None;
         }
     }
 

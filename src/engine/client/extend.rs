@@ -30,9 +30,11 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn begin(id: Id, extend: Extend, cx: &mut Context, now: Moment) -> Self {
-        let (claim, ttl_ms) = (&extend.lock.claim, extend.lease.ttl_ms());
+        let claim = &extend.lock.claim;
+        let ttl_ms = extend.lease.ttl_ms();
         claim.record_ttl(ttl_ms);
         claim.current.take();
+
         let mut requests = Requests::new(id, cx.quorum_config.timeout_for(extend.lease.ttl()));
         let mut unadmitted = Vec::new();
         for master in 0..cx.quorum_config.masters {
@@ -42,6 +44,7 @@ impl Run {
             let is_checked = cx.quorum_config.masters > 1 && cx.links[master].group.confirms();
             let voter = is_checked.then(|| cx.links.voter(master));
             unadmitted.extend(voter.and_then(|voter| Some((master, voter.check(now).err()?))));
+
             let check = voter.and_then(|voter| voter.grant_check.clone());
             let claim = Arc::clone(claim);
             let command = Command::Extend {
@@ -51,6 +54,7 @@ impl Run {
             };
             requests.send(&mut cx.links[master], command, Replay::Always);
         }
+
         cx.sync_record(claim);
         Self {
             round: ExtendRound::begin(&cx.quorum_config, &extend.lease, now),
@@ -77,6 +81,7 @@ impl Run {
             ))
         }));
         self.record_answers(now);
+
         let caller = self.extend.caller.take();
         let by = caller.as_ref().map_or(By::Watchdog, |_| By::Hand);
         let is_retried = by == By::Watchdog && !self.extend.lock.claim.is_ended();
@@ -87,6 +92,7 @@ impl Run {
                 .plus(self.requests.timeout);
             cx.throttled_until = cx.throttled_until.max(retried);
         }
+
         self.extend.lock.handle_extension(outcome, by);
         cx.watchdog.schedule(&self.extend.lock, now);
         if let Some(caller) = caller {
@@ -96,7 +102,8 @@ impl Run {
 
     /// Sends the key to each master that has reported it missing.
     fn recreate(&mut self, cx: &mut Context, now: Moment) {
-        let (lock, ttl_ms) = (&self.extend.lock, self.extend.lease.ttl_ms());
+        let lock = &self.extend.lock;
+        let ttl_ms = self.extend.lease.ttl_ms();
         let missing = self.round.to_recreate(now);
         for master in missing.iter().filter(|_| lock.is_held_at(now)) {
             let proved = self.round.outcome();
@@ -110,6 +117,7 @@ impl Run {
             self.requests
                 .send(&mut cx.links[master], command, Replay::Never);
         }
+
         if std::mem::take(&mut self.contested) && self.is_extended() {
             self.was_contested = true;
             cx.watchdog.request_recreation(lock, now);
@@ -145,6 +153,7 @@ impl Run {
             self.faults.push((master, fault));
             Extension::Failed(class)
         });
+
         self.contested |= answer == Extension::Foreign;
         self.round.handle_answer(master, answer, now);
         if self.reported && !self.is_extended() {

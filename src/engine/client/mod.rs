@@ -247,6 +247,9 @@ impl Client {
     /// Applies the replies that have arrived, announces losses, and starts the work that the masters can now take.
     pub(super) fn advance(&mut self, now: Moment) {
         self.deliver(now);
+
+        // The watchdog goes before the gate, so that new work cannot take the capacity that held
+        // locks need.
         self.cx.watchdog.handle_time(now);
         while self.cx.watchdog.has_due()
             && self.cx.links.has_capacity(WATCHDOG_MARK)
@@ -259,12 +262,14 @@ impl Client {
             };
             self.begin(Work::Extend(extend), now);
         }
+
         self.gate.limit = self.cx.high_water_mark(now);
         self.catch_up(now);
         while let Some(work) = self.gate.poll(&self.cx.links, now) {
             self.begin(work, now);
         }
         self.gate.end_turn();
+
         // Requests that a link has refused fail in this same turn.
         self.deliver(now);
         self.cx.links.flush(now);

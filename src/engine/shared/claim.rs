@@ -61,7 +61,8 @@ impl Core {
 impl Claim {
     /// The claim of an attempt with a newly drawn `token`.
     pub(in crate::engine) fn of(request: &AcquireRequest, token: Token) -> Arc<Self> {
-        let (kind, keys) = (request.kind, request.keys.clone());
+        let kind = request.kind;
+        let keys = request.keys.clone();
         let primitive = primitive_for(kind, &keys, request.fenced);
         Self::new(
             kind,

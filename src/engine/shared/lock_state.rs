@@ -59,7 +59,8 @@ impl LockFactory {
         fences: &[Fence],
         now: Moment,
     ) -> LockState {
-        let (lease, watched) = (request.lease, request.watchdog);
+        let lease = request.lease;
+        let watched = request.watchdog;
         let hold = Hold::begin(lease, valid_until, watched, request.max_hold, now);
         let resources = request.resources.clone();
         let mut lock = LockState::new(&self.0, resources, Arc::clone(claim), hold, now);
@@ -143,7 +144,8 @@ impl LockState {
 
     /// Whether the lock is held with more than `validity` left.
     pub(crate) fn has_more_than(&self, validity: Duration) -> bool {
-        let (inner, now) = (lock(&self.inner), clock::now());
+        let inner = lock(&self.inner);
+        let now = clock::now();
         inner.hold.is_held(now) && inner.hold.remaining(now) > validity
     }
 

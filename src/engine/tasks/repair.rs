@@ -309,10 +309,8 @@ impl Repairs {
         admission: &str,
         repaired: Repaired,
     ) -> Result<(), Fault> {
-        let (new, (_, mut record)) = (
-            repaired.record(admission),
-            self.swap_record(master, scope, &[]).await?,
-        );
+        let new = repaired.record(admission);
+        let (_, mut record) = self.swap_record(master, scope, &[]).await?;
         while Repaired::parse(&record, admission) < Some(repaired) {
             (_, record) = self
                 .swap_record(master, scope, &[&record, new.as_bytes()])

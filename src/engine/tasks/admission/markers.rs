@@ -137,7 +137,8 @@ impl AdmissionDriver {
             let before = &mut first.report.replication;
             let after = &last.report.replication;
             if recorded_links.is_none() && links::are_hidden(before, after) {
-                (before.links, first.link_age) = (None, None);
+                before.links = None;
+                first.link_age = None;
             }
             let check = RivalCheck {
                 replicas: self.engine.group(master).replicas(),
