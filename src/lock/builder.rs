@@ -347,10 +347,12 @@ impl Builder {
     ///   started.
     pub fn build(self) -> Result<Redlock, Error> {
         self.check()?;
+
         let mut retry = Retry::new(self.retry.0, self.retry.1).with_probing(self.probing);
         if let Some(longest) = self.long_pause {
             retry = retry.with_long_cap(longest);
         }
+
         let masters = self.endpoints()?;
         let default_timeout = CONNECT_TIMEOUT.max(self.attempt_timeout.unwrap_or_default());
         let connect_timeout = self.connect_timeout.unwrap_or(default_timeout);
@@ -360,6 +362,7 @@ impl Builder {
         };
         let admission = self.admission(masters.len());
         let next = self.next_max_ttl.map(stored_max_ttl);
+
         let settings = Settings {
             quorum_config,
             admission: AdmissionConfig {
@@ -378,6 +381,7 @@ impl Builder {
             prefix: self.prefix.0,
             retry,
         };
+
         let engine = EngineHandle::start(settings, masters)?;
         engine.core().telemetry.warn_above(self.warn_held_percent);
         Ok(Redlock::new(Arc::new(engine)))
@@ -414,9 +418,11 @@ impl Builder {
 
     /// The editor for a single server, which also accepts the maximum TTL that is `recorded` there.
     pub(super) fn sole_editor(&self, recorded: Option<Duration>) -> MarkerEditor {
-        let (mut admission, mut next) = (self.admission(1), self.next_max_ttl);
+        let mut admission = self.admission(1);
+        let mut next = self.next_max_ttl;
         if let Some(recorded) = recorded {
-            (admission.longest_ttl, next) = (recorded, next.max(self.max_ttl));
+            admission.longest_ttl = recorded;
+            next = next.max(self.max_ttl);
         }
         MarkerEditor::new(admission, next.map(stored_max_ttl))
     }
@@ -504,6 +510,7 @@ fn resolve(addresses: Vec<MasterAddress>) -> Result<Vec<(Endpoint, String)>, Err
             addresses.len()
         )));
     }
+
     let mut masters: Vec<(Endpoint, String)> = Vec::with_capacity(addresses.len());
     for (index, address) in addresses.iter().enumerate() {
         let invalid = |reason| Error::configuration(format!("master {}: {reason}", index + 1));
@@ -511,6 +518,7 @@ fn resolve(addresses: Vec<MasterAddress>) -> Result<Vec<(Endpoint, String)>, Err
         if let Some(obstacle) = endpoint.obstacle() {
             return Err(invalid(obstacle.to_string()));
         }
+
         // Sentinels may monitor several groups.
         let is_twin = |other: &usize| {
             masters[*other].0.is_same(&endpoint)

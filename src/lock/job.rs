@@ -198,7 +198,8 @@ impl Lock {
     pub async fn forget_period(self) -> Result<Option<SystemTime>, Error> {
         self.check_periodic()?;
         let guard = self.acquire().await?;
-        let (core, key) = (&guard.state().core, guard.key());
+        let core = &guard.state().core;
+        let key = guard.key();
         let results = core.delete_period(key).await?;
         drop(guard.release().await);
         if results.iter().all(Result::is_ok) {
@@ -244,6 +245,7 @@ impl Guard {
             if !self.is_held() {
                 return Err(self.state().lost_error());
             }
+
             let results = self.period_round(period, check).await?;
             let consequence = match check.handle_replies(&period_replies(&results)) {
                 None => continue,
@@ -259,6 +261,7 @@ impl Guard {
             };
             return Err(self.period_error(results, consequence));
         };
+
         // After a pause, the replies may predate another client's whole run.
         if self.is_held() {
             return Ok(state);

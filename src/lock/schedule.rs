@@ -133,7 +133,8 @@ impl Schedule {
     }
 
     fn calendar_period(&self, unit: Unit, time: SystemTime) -> Result<Period, BadInput> {
-        let (offset, length) = (self.offset, unit.shortest());
+        let offset = self.offset;
+        let length = unit.shortest();
         if offset >= length {
             return Err(BadInput::OffsetBeyondPeriod { offset, length });
         }
