@@ -45,12 +45,14 @@ impl<R: Rules> Admission<R> {
         if !self.has_second_reading() || self.disputed_ttl().is_some() {
             return None;
         }
+
         if self.sees_a_member() {
             return Some(Write::Quarantine);
         }
         if self.may_be_new() {
             return Some(Write::Claim);
         }
+
         match view.due() {
             // Alone with an empty master, a client cannot know whether its maximum TTL is right.
             None => (!R::AGREED_TTL || self.reaches_a_quorum()).then_some(Write::Seen),
@@ -62,7 +64,9 @@ impl<R: Rules> Admission<R> {
     /// The conflicting maximum TTL, if the markers that disagree with this client's are at least as
     /// many as the members that agree.
     pub(super) fn disputed_ttl(&self) -> Option<InvalidMarker> {
-        let (mut agreeing, mut disagreeing, mut other) = (0, 0, None);
+        let mut agreeing = 0;
+        let mut disagreeing = 0;
+        let mut other = None;
         for master in &self.masters {
             if let Known::Spoilt(why @ InvalidMarker::OtherTtl(_)) = master.view.known {
                 disagreeing += 1;
@@ -73,6 +77,7 @@ impl<R: Rules> Admission<R> {
                 Known::Inherited | Known::Member(_)
             ));
         }
+
         other.filter(|_| R::AGREED_TTL && disagreeing >= agreeing)
     }
 

@@ -68,10 +68,8 @@ pub struct MarkerEditor<R: Rules = Full> {
 impl<R: Rules> MarkerEditor<R> {
     /// Creates an editor that also accepts markers with `next_max_ttl`.
     pub fn new(mut config: AdmissionConfig, next_max_ttl: Option<Duration>) -> Self {
-        let (current, next) = (
-            config.longest_ttl,
-            next_max_ttl.unwrap_or(config.longest_ttl),
-        );
+        let current = config.longest_ttl;
+        let next = next_max_ttl.unwrap_or(current);
         config.longest_ttl = if R::QUARANTINE_COVERS_BOTH_TTLS {
             current.max(next)
         } else {
@@ -104,9 +102,12 @@ impl<R: Rules> MarkerEditor<R> {
     /// The marker to report to the machine.
     pub fn interpret(&self, seen: &Observation, remembered: Option<Marker>) -> Option<Marker> {
         let mut marker = seen.marker?;
+
+        // The machine must see another maximum TTL as it is, to report the conflict.
         if !self.accepts(marker.longest_ttl) {
             return Some(marker);
         }
+
         if R::WITNESS && remembered.is_some_and(|before| !may_follow(&marker, &before)) {
             return None;
         }
@@ -114,6 +115,8 @@ impl<R: Rules> MarkerEditor<R> {
             // No process has this ID, so the machine treats the failover as a restart.
             marker.run_id = "demoted".parse().ok()?;
         }
+
+        // The machine knows only one of the accepted values.
         marker.longest_ttl = self.config.longest_ttl;
         Some(marker)
     }
@@ -150,29 +153,34 @@ impl<R: Rules> MarkerEditor<R> {
         seen: &Observation,
         remembered: &[Option<Marker>],
     ) -> Option<Marker> {
-        let before = remembered
+        let last_membership = remembered
             .get(master)
             .copied()
             .flatten()
             .filter(|_| R::WITNESS);
+
         // Nothing shows whether the only master is a new group, or one that has lost its marker
         // with its data. Replicas copy an empty primary, and restarts erase all statistics (R31).
         let sole_group = seen.group.filter(|_| self.config.masters == 1);
-        let had_members = before.is_some() || sole_group.is_some_and(|it| !it.may_be_new);
+        let had_members =
+            last_membership.is_some() || sole_group.is_some_and(|group| !group.may_be_new);
         if had_members && matches!(order.write, Write::Claim | Write::Seen) {
             order.write = Write::Quarantine;
         }
+
         // The uptime says nothing if the process may have been flushed, or may have been running
         // while this client still used its predecessor, or while its group followed another primary.
         let mut server = seen.server;
-        if before.is_some()
+        if last_membership.is_some()
             || seen.group.is_some()
             || R::FLUSHED_IS_YOUNG && seen.marker.is_none() && !seen.never_deleted
         {
             server.uptime = Duration::ZERO;
         }
-        let current = self.interpret(seen, before);
+
+        let current = self.interpret(seen, last_membership);
         let mut marker = order.result_under::<R>(current, &server)?;
+
         // With no other master to restore from, the operator vouches for all data. Running clients
         // would take `ZERO` for the mistake of a client that saw a new server.
         if order.write == Write::AdmitByHand && sole_group.is_some() {
@@ -181,33 +189,43 @@ impl<R: Rules> MarkerEditor<R> {
         if Some(marker) == current {
             return None;
         }
+
+        // A new process can have lost only locks from before its start, and a group's new primary
+        // only those from before it took the lead. So the quarantine may count from then, but not
+        // from `ZERO`, which would say that nothing was lost.
         if R::QUARANTINE_FROM_START
             && order.write == Write::Quarantine
             && self.config.policy != RestartPolicy::Strict
             && current.is_none_or(|current| current.run_id != server.run_id)
         {
-            let led_since = self.led_since(seen).filter(|_| before.is_none());
+            let led_since = self.led_since(seen).filter(|_| last_membership.is_none());
             let since = led_since.unwrap_or(server.intact_since::<R>());
             marker.since = since.max(ServerTime::LONG_AGO);
         }
-        let stored = seen
+
+        // `current` has the machine's maximum TTL, which during a change may not be the stored one.
+        let stored_ttl = seen
             .marker
             .map(|stored| stored.longest_ttl)
             .filter(|ttl| self.accepts(*ttl));
-        marker.longest_ttl = stored.unwrap_or_else(|| self.prevailing_ttl(remembered));
+        marker.longest_ttl = stored_ttl.unwrap_or_else(|| self.prevailing_ttl(remembered));
         Some(marker)
     }
 
     /// Since when a group's primary has had its majority, according to its links. Without a marker
     /// they prove nothing, because a flush leaves them old.
     fn led_since(&self, seen: &Observation) -> Option<ServerTime> {
-        let previous = seen.marker.filter(|it| it.state == MarkerState::Member)?;
+        let previous = seen
+            .marker
+            .filter(|marker| marker.state == MarkerState::Member)?;
+
         // The age has whole seconds, and includes a handshake that may have stalled (A7).
         let margin = self
             .config
             .longest_ttl
             .saturating_add(Duration::from_secs(1));
         let led_for = seen.group?.link_age?.saturating_sub(margin);
+
         // A new admission must differ from the previous one.
         let earliest = previous
             .since

@@ -165,12 +165,14 @@ impl Marker {
         ) else {
             return Err(MarkerError::Text);
         };
+
         let state = match state {
             "seen" => MarkerState::Seen,
             "fresh" => MarkerState::Fresh,
             "member" => MarkerState::Member,
             _ => return Err(MarkerError::State),
         };
+
         Ok(Self {
             state,
             run_id: run_id.parse()?,

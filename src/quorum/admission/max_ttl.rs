@@ -66,6 +66,9 @@ impl<R: Rules> MarkerEditor<R> {
                 .filter_map(|evidence| evidence.seen.live_marker())
                 .any(|marker| marker.longest_ttl == ttl)
         };
+
+        // A live marker decides. Any other shows the change only if no live one has the current
+        // value.
         let mut earlier = answered
             .iter()
             .map(|evidence| evidence.seen.marker)
@@ -74,6 +77,8 @@ impl<R: Rules> MarkerEditor<R> {
         if is_live(next) || !is_live(current) && earlier.any(|marker| marker.longest_ttl == next) {
             return Some(next);
         }
+
+        // Without a live marker, only answers from all masters show that the change was not made.
         (current == next || is_live(current) || answered.len() == self.config.masters)
             .then_some(current)
     }

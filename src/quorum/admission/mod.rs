@@ -205,6 +205,7 @@ impl<R: Rules> Admission<R> {
         if entry.view.known == Known::Away {
             return;
         }
+
         if entry
             .run_id
             .is_some_and(|before| before != reading.server.run_id)
@@ -212,6 +213,7 @@ impl<R: Rules> Admission<R> {
             self.handle_connected(master);
             return;
         }
+
         let current = !self.is_overtaken(master);
         self.replace(master, Known::of(reading, &self.config));
         self.set_current(master, current);
@@ -229,6 +231,7 @@ impl<R: Rules> Admission<R> {
             write,
             overtaken: false,
         });
+
         let run_id = match write {
             // A read is unconditional; its reply identifies the process for the next write.
             Write::Look => None,
@@ -269,6 +272,7 @@ impl<R: Rules> Admission<R> {
         {
             return Verdict::Spoilt(why);
         }
+
         match self.view(master).known {
             Known::Away => Verdict::Away,
             Known::Unreadable => Verdict::Unwatched,

@@ -80,7 +80,7 @@ impl Judgement {
 
     /// Keeps the count of erasures while the marker stays: a disregarded one still explains the next.
     pub(crate) fn following(self, earlier: Option<Self>) -> Self {
-        let first = earlier.filter(|it| it.marker == self.marker);
+        let first = earlier.filter(|earlier| earlier.marker == self.marker);
         let erasures = first.unwrap_or(self).erasures;
         Self { erasures, ..self }
     }
@@ -93,30 +93,49 @@ impl Judgement {
         evidence: ErasureEvidence,
         now: Moment,
     ) -> (Self, bool) {
-        let at = |from: Moment, is_restart| Self {
+        // Never later than admission's judgement (invariant 1).
+        let waiting_until = |from: Moment, is_restart| Self {
             from: from.min(self.from),
             is_restart,
             ..self
         };
+
         if let Some(earlier) = earlier {
+            // Another process or term is a restart, of which nothing is waived.
             if !self.process.continues(&earlier.process) {
-                return (at(self.from, true), false);
+                return (waiting_until(self.from, true), false);
             }
+
+            // A known restart's quarantine keeps its end, even under a new marker (invariant 2).
             if earlier.is_restart && earlier.from > now {
-                return (at(earlier.from, true), self.marker != earlier.marker);
+                return (
+                    waiting_until(earlier.from, true),
+                    self.marker != earlier.marker,
+                );
             }
         }
+
         if let Some(recorded) = evidence.recorded {
-            return (at(recorded, false), false);
+            return (waiting_until(recorded, false), false);
         }
+
         let erased_since =
             |count| evidence.marker_was_lost || self.erasures > count && !evidence.had_predecessor;
         // Without an erasure, a new marker corrects a restart that looked like a first start.
-        let own = earlier.filter(|it| it.marker == self.marker || erased_since(it.erasures));
+        let still_valid = earlier
+            .filter(|earlier| earlier.marker == self.marker || erased_since(earlier.erasures));
+
+        // The wait ends when it would have without the erasure: by this client's earlier judgement,
+        // or a quarantine after the start of the process.
+        let by_earlier = still_valid.map(|earlier| earlier.from);
         let by_uptime = evidence.after_start.filter(|_| erased_since(0));
-        let from = own.map(|it| it.from).into_iter().chain(by_uptime).min();
-        let is_news = own.is_some_and(|it| it.from <= now);
-        (at(from.unwrap_or(self.from), !erased_since(0)), is_news)
+        let from = by_earlier.into_iter().chain(by_uptime).min();
+
+        let should_record = by_earlier.is_some_and(|from| from <= now);
+        (
+            waiting_until(from.unwrap_or(self.from), !erased_since(0)),
+            should_record,
+        )
     }
 
     /// The judgement while admission has none of `process`, whose marker is `stored`.
@@ -131,18 +150,21 @@ impl Judgement {
         config: &AdmissionConfig,
         now: Moment,
     ) -> Self {
-        let still_holds =
-            |it: &Self| process.continues(&it.process) && (ignores_marker || it.marker == stored);
-        let has_lost_nothing =
-            |it: Marker| it.run_id == process.run_id && it.since <= ServerTime::LONG_AGO;
+        let has_lost_nothing = |marker: Marker| {
+            marker.run_id == process.run_id && marker.since <= ServerTime::LONG_AGO
+        };
         let may_be_new = config.policy == RestartPolicy::Usual && earlier.is_none();
         let is_new = may_be_new && stored.is_none_or(has_lost_nothing);
         let quarantine = config.quarantine();
+
+        let still_holds = |earlier: &Self| {
+            process.continues(&earlier.process) && (ignores_marker || earlier.marker == stored)
+        };
         earlier.filter(still_holds).unwrap_or(Self {
             process,
             from: if is_new { now } else { now.plus(quarantine) },
             is_restart: earlier.is_some(),
-            marker: earlier.map_or(stored, |it| it.marker),
+            marker: earlier.map_or(stored, |earlier| earlier.marker),
             erasures: 0,
         })
     }

@@ -120,26 +120,18 @@ impl Order {
         if self.run_id.is_some_and(|meant| meant != server.run_id) {
             return current;
         }
+
         if self.write == Write::AdmitByHand {
-            let since = match own(current, server) {
-                Own::Member(marker)
-                    if marker.since == ServerTime::ZERO
-                        || self.is_past(marker.since, server.time) =>
-                {
-                    marker.since
-                }
-                Own::Missing | Own::Seen(_) | Own::Fresh | Own::Member(_) | Own::Inherited => {
-                    // Old enough to vote at once, yet distinct from an admission before a flush.
-                    let past = server.time.minus(self.quarantine);
-                    past.max(ServerTime::LONG_AGO)
-                }
-            };
-            return Some(self.marker(MarkerState::Member, server, since));
+            return Some(self.admit_by_hand(current, server));
         }
+
+        // The clients' settings conflict. The marker stays, so that its reading reports that.
         if current.is_some_and(|marker| marker.longest_ttl != self.longest_ttl) {
             return current;
         }
-        // Otherwise, setting the clock back would lengthen the quarantine by that amount.
+
+        // A time in the future is clamped. Otherwise, setting the clock back would lengthen the
+        // quarantine by that amount.
         let current = current.map(|marker| Marker {
             since: marker.since.min(server.time),
             ..marker
@@ -147,14 +139,34 @@ impl Order {
         self.change::<R>(current, server).or(current)
     }
 
+    /// A marker that lets the server vote at once. A member that already does keeps its time.
+    fn admit_by_hand(&self, current: Option<Marker>, server: &ServerFacts) -> Marker {
+        let since = match own(current, server) {
+            Own::Member(marker)
+                if marker.since == ServerTime::ZERO || self.is_past(marker.since, server.time) =>
+            {
+                marker.since
+            }
+            Own::Missing | Own::Seen(_) | Own::Fresh | Own::Member(_) | Own::Inherited => {
+                // Old enough to vote at once, yet distinct from an admission before a flush.
+                let past = server.time.minus(self.quarantine);
+                past.max(ServerTime::LONG_AGO)
+            }
+        };
+        self.marker(MarkerState::Member, server, since)
+    }
+
     /// The marker that is written, or `None` to leave what is there.
     fn change<R: Rules>(&self, current: Option<Marker>, server: &ServerFacts) -> Option<Marker> {
         let now = server.time;
         let make = |state, since| Some(self.marker(state, server, since));
+
         match (self.write, own(current, server)) {
             (Write::Claim, Own::Missing | Own::Seen(_)) if R::COMMIT_PHASE => {
                 make(MarkerState::Fresh, now)
             }
+
+            // This arm and the next are for the model checker, which disables a rule to reach each.
             (Write::Claim, Own::Missing | Own::Seen(_)) => {
                 make(MarkerState::Member, ServerTime::ZERO)
             }
@@ -163,13 +175,18 @@ impl Order {
             {
                 make(MarkerState::Fresh, now)
             }
+
             (Write::Commit, Own::Fresh) => make(MarkerState::Member, ServerTime::ZERO),
             (Write::Quarantine, Own::Missing | Own::Inherited) => make(MarkerState::Member, now),
+
+            // The process has lost nothing since it was seen, so that time counts as served.
             (Write::Quarantine, Own::Seen(marker)) => make(MarkerState::Member, marker.since),
+
             (Write::Seen, Own::Missing) => make(MarkerState::Seen, server.intact_since::<R>()),
             (Write::Seen, Own::Seen(marker)) if self.is_past(marker.since, now) => {
                 make(MarkerState::Member, marker.since)
             }
+
             (
                 Write::Look
                 | Write::Claim
