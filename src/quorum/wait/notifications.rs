@@ -102,21 +102,14 @@ impl ReleaseTracker {
         }
         self.notified_by.insert(master);
         self.released = true;
-        if self.denied_by.take_if(|by| *by == master).is_some() {
+
+        // The probe that this master denied may have overtaken the release.
+        if self.denied_by.take_if(|denier| *denier == master).is_some() {
             self.due.get_or_insert(now);
         }
+
         let known = self.releases.iter().position(|known| known.name == name);
-        let index = known.unwrap_or_else(|| {
-            if self.releases.len() >= MAX_RELEASES {
-                self.releases.remove(0);
-            }
-            self.releases.push(Release {
-                name,
-                masters: Members::NONE,
-                consumed: false,
-            });
-            self.releases.len() - 1
-        });
+        let index = known.unwrap_or_else(|| self.track(name));
         self.alone &= known.is_some();
         let Some(release) = self.releases.get_mut(index) else {
             return;
@@ -125,14 +118,30 @@ impl ReleaseTracker {
         if release.consumed {
             return;
         }
+
         if release.masters.len() >= self.quorum {
             release.consumed = true;
             self.due.get_or_insert(now);
         } else if self.probe == Some(master) {
+            // Not consumed, since this attempt may reach the others before the release (invariant 1).
             self.due.get_or_insert(now);
         } else if known.is_none() {
+            // A quorum may never report it, so the first notification starts `QUORUM_WAIT`.
             self.first.get_or_insert(now);
         }
+    }
+
+    /// Starts tracking a release that no master has reported yet, and returns its index.
+    fn track(&mut self, name: u64) -> usize {
+        if self.releases.len() >= MAX_RELEASES {
+            self.releases.remove(0);
+        }
+        self.releases.push(Release {
+            name,
+            masters: Members::NONE,
+            consumed: false,
+        });
+        self.releases.len() - 1
     }
 
     /// Records that this master's latest notification had no other subscriber.

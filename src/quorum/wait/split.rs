@@ -29,13 +29,14 @@ impl Occupancy {
     /// Judges the `tokens` found (see [`stable_hash`](crate::quorum::stable_hash)) on a total of `masters`, of
     /// which `unread` did not answer.
     pub fn of(tokens: &[u64], unread: usize, masters: usize) -> Self {
-        let count = |token: &u64| {
+        let with_count = |token: &u64| {
             (
                 tokens.iter().filter(|other| *other == token).count(),
                 *token,
             )
         };
-        let (most, token) = tokens.iter().map(count).max().unwrap_or_default();
+        let (most, token) = tokens.iter().map(with_count).max().unwrap_or_default();
+
         if most.max(unread) >= quorum_of(masters) {
             Self::Held
         } else if most + unread >= quorum_of(masters) {
@@ -80,6 +81,7 @@ impl SplitRetry {
     ) -> SplitAction {
         let unchanged = self.previous.replace(found) == Some(found);
         self.retries = self.retries.saturating_add(1);
+
         match found {
             Occupancy::Held => SplitAction::ReportHeld,
             // Our own keys were gone by the first read. A mere contender would find that and retry

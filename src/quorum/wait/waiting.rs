@@ -173,16 +173,20 @@ impl Waiting {
     /// Starts an attempt and returns how to send it.
     pub fn begin_try(&mut self, now: Moment) -> Fanout {
         self.tried_at = now;
+        self.deferred_until = self.deferred_until.map(|_| now.plus(MAX_DEFERRAL));
+
+        // A wake-up or an expiry may have freed the lock, so the backoff starts again.
         let reached = |moment: Option<Moment>| moment.is_some_and(|moment| moment <= now);
         self.woken = reached(self.tracker.due());
-        self.deferred_until = self.deferred_until.map(|_| now.plus(MAX_DEFERRAL));
         let expired = reached(self.hint);
         let contended = self.woken || expired;
         if contended {
             self.backoff_step = 0;
             self.no_hint = false;
         }
-        // A confirmed subscription does not imply that the holder changed.
+
+        // Forget what was known of a holder that has gone. A confirmed subscription wakes the
+        // waiter too, but does not imply that the holder changed.
         let released = self.woken && self.tracker.is_released();
         if released {
             self.silence.end();
@@ -193,40 +197,49 @@ impl Waiting {
         if expired || released {
             self.hint = None;
         }
+
         let alone = self.woken && self.tracker.is_alone();
         self.tracker.begin_try();
+
+        // The probe master alone must not block a waiter (invariant 3).
         let ask_all = std::mem::take(&mut self.fan_out_next) || alone;
-        if !contended {
-            self.probe_run = None;
-            self.probed = !self.probed;
-        }
-        let always = self.refusals == 0 || self.last || ask_all;
-        if always || !self.retry.probes() {
+        if self.refusals == 0 || self.last || ask_all || !self.retry.probes() {
             self.probed = false;
             self.probe_run = None;
-            return Fanout::All;
+            Fanout::All
+        } else if contended {
+            self.contended_fanout(now)
+        } else {
+            self.timer_fanout()
         }
-        if !contended {
-            // Timer-driven attempts alternate. A full attempt costs every master a command, and the
-            // slower ones a rollback; one denial usually gives the same information.
-            return if self.probed {
-                Fanout::ProbeFirst
-            } else {
-                Fanout::All
-            };
-        }
-        // After a wake-up or an expiry, probe, unless the run of probes has lasted too long.
-        let recent = |(_, latest): &(Moment, Moment)| now.since(*latest) < MAX_PROBE_RUN;
-        let first = self
+    }
+
+    /// After a wake-up or an expiry, probes, unless the run of probes has lasted too long.
+    fn contended_fanout(&mut self, now: Moment) -> Fanout {
+        let is_recent = |(_, latest): &(Moment, Moment)| now.since(*latest) < MAX_PROBE_RUN;
+        let run_began = self
             .probe_run
-            .filter(recent)
+            .filter(is_recent)
             .map_or(now, |(first, _)| first);
-        if now.since(first) >= self.max_probe_run {
+        if now.since(run_began) >= self.max_probe_run {
             self.probe_run = None;
             return Fanout::All;
         }
-        self.probe_run = Some((first, now));
+
+        self.probe_run = Some((run_began, now));
         Fanout::ProbeFirst
+    }
+
+    /// Timer-driven attempts alternate. A full attempt costs every master a command, and the slower
+    /// ones a rollback; one denial usually gives the same information.
+    fn timer_fanout(&mut self) -> Fanout {
+        self.probe_run = None;
+        self.probed = !self.probed;
+        if self.probed {
+            Fanout::ProbeFirst
+        } else {
+            Fanout::All
+        }
     }
 
     /// Takes in the votes of a refused attempt, before [`handle_refusal`](Self::handle_refusal).
@@ -270,6 +283,7 @@ impl Waiting {
         if self.once || self.last && !self.fits_another(now) {
             return Next::GiveUp;
         }
+
         // Reuse the low bits, which barely affect the backoff, for the other jitter.
         let share = u32::from(draw.to_le_bytes()[0]);
         self.max_probe_run = MAX_PROBE_RUN.saturating_add(MAX_PROBE_RUN * share / 255);
@@ -391,6 +405,7 @@ impl Waiting {
         if self.deadline.is_some_and(|end| now >= end) {
             return Next::GiveUp;
         }
+
         // Local releases are always reported; remote ones need a quorum of subscriptions.
         let must_poll = std::mem::take(&mut self.must_poll);
         let must_poll = must_poll || self.silence.is_detected();
@@ -401,6 +416,7 @@ impl Waiting {
         } else {
             self.retry.pause(backoff_step, draw)
         };
+
         // After a futile wake-up, retry soon to learn the new holder's TTL.
         let pause = if self.woken {
             pause.min(self.retry.jitter(draw))
@@ -409,6 +425,7 @@ impl Waiting {
         };
         self.pause_until = now.plus(pause);
         self.short_pause = self.retry.pause(backoff_step, draw);
+
         // The last attempt begins a little before the end; a wait shorter than the margin makes
         // it half-way.
         self.last_at = self

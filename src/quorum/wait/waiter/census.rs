@@ -76,9 +76,12 @@ impl Census {
     pub(crate) fn poll(&mut self) -> Option<(Members, ReadTimeout)> {
         let unread = (0..self.found.len()).filter(|master| self.found[*master] == Found::Unread);
         let unread = Members::from_iter(unread).without(self.silent);
+
+        // Further readings cannot change a token on a quorum, nor one that cannot reach it.
         let is_proven =
             Occupancy::of(&Found::locks(&self.found).0, 0, self.found.len()) == Occupancy::Held;
         let is_ruled_out = matches!(self.occupancy(), Occupancy::Free | Occupancy::Split(_));
+
         let timeout = match self.read {
             _ if unread.is_empty() || is_proven || is_ruled_out => return None,
             None => ReadTimeout::Brief,

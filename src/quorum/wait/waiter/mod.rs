@@ -166,6 +166,8 @@ impl Waiter {
             | WaiterEvent::Room(_)
             | WaiterEvent::Recheck => {}
         }
+
+        // The handle may have taken the lock again since that release, so it is asked.
         if (event == WaiterEvent::ReleasedLocally || self.behind_own) && !held_locally() {
             self.behind_own = false;
             self.waiting.release_tracker().handle_local_release(now);
@@ -192,10 +194,12 @@ impl Waiter {
         {
             return Review::Fail;
         }
+
         self.competes = refused.held;
         let undecided = refused.tally.standing() == Standing::Open;
         self.skipped_slow =
             undecided && refused.outcome == AcquireOutcome::Refused && !refused.denied_by_probe;
+
         self.waiting
             .handle_votes(&refused.tally, self.fanout, refused.denied_by_probe, now);
         match !refused.tally.denied().is_empty() && self.waiting.wants_hint() {
@@ -215,12 +219,15 @@ impl Waiter {
         draw: u64,
     ) {
         let (holders, ttls) = Found::locks(found);
+
         if let [holder, others @ ..] = &holders[..]
             && one_key
             && others.iter().all(|other| other == holder)
         {
             self.waiting.handle_holder(*holder);
         }
+
+        // If every conflicting key has gone since the refusal, the next attempt need not wait.
         let gone = found.iter().filter(|found| **found == Found::Free).count();
         let free = gone + refused.tally.granted().len();
         let hint = match gone == found.len() {
@@ -228,6 +235,7 @@ impl Waiter {
             false => expected_free(&ttls, free, refused.tally.quorum(), now),
         };
         self.waiting.handle_hint(hint, now, draw);
+
         if found.contains(&Found::NotALock) {
             self.waiting.handle_non_lock_key();
         }
