@@ -142,6 +142,7 @@ impl AcquireRound {
         if self.outcome.is_some() {
             return;
         }
+
         let late = now >= self.too_slow_at();
         self.outcome = match self.tally.standing() {
             Standing::Lost => Some(AcquireOutcome::Refused),

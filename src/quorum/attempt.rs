@@ -91,6 +91,7 @@ impl<R: FenceRules> Attempt<R> {
             }
             return Some(Transmit::Set(targets));
         }
+
         let Round::Fenced(round) = &mut self.round else {
             return None;
         };
@@ -98,6 +99,7 @@ impl<R: FenceRules> Attempt<R> {
             round.handle_raise_sent(master);
             return Some(Transmit::Raise(master, round.raise_for(master)));
         }
+
         let master = round.due_spreads(now).iter().next()?;
         round.handle_spread_sent(master);
         Some(Transmit::Spread(master, round.spread_for(master)))

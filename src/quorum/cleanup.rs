@@ -122,6 +122,7 @@ impl<K: Copy + Ord, T> CleanupQueue<K, T> {
 
     /// The master replied with an error. The delete is due again after a backoff.
     pub fn handle_rejected(&mut self, id: K, class: ErrorClass, now: Moment) {
+        // Once the key must have expired, a rejected delete is not worth repeating (invariant 1).
         let Some(entry) = self
             .entries
             .get_mut(&id)
@@ -130,14 +131,17 @@ impl<K: Copy + Ord, T> CleanupQueue<K, T> {
             self.entries.remove(&id);
             return;
         };
+
         let backoff = match class {
             ErrorClass::Transient => MIN_BACKOFF.saturating_mul(1 << entry.rejections.min(10)),
             ErrorClass::Permanent => MAX_BACKOFF,
         };
         entry.rejections = entry.rejections.saturating_add(1);
+
         let retry = now.plus(backoff.min(MAX_BACKOFF));
         let index = self.deferred.partition_point(|(at, _)| *at <= retry);
         self.deferred.insert(index, (retry, id));
+
         if self.deferred.len() > MAX_UNSENT
             && let Some((_, oldest)) = self.deferred.pop_front()
         {

@@ -83,6 +83,7 @@ impl ExtendRound {
         if !self.tally.record(master, vote) {
             return;
         }
+
         match answer {
             Extension::Missing => self.missing.insert(master),
             Extension::Foreign => self.foreign.insert(master),
@@ -139,6 +140,7 @@ impl ExtendRound {
         if self.outcome.is_some() {
             return;
         }
+
         self.outcome = if self.tally.is_denied() {
             Some(ExtendOutcome::NotOurs {
                 missing: self.missing.len(),
@@ -150,6 +152,7 @@ impl ExtendRound {
                 Standing::Won if now < self.deadline => Some(ExtendOutcome::Extended {
                     valid_until: self.valid_until,
                 }),
+                // The missing replies may still prove a loss, which says more than `Unsure`.
                 Standing::Lost if self.tally.may_be_denied() && now < self.deadline => None,
                 Standing::Won | Standing::Lost => Some(ExtendOutcome::Unsure),
                 Standing::Open => None,

@@ -262,6 +262,7 @@ pub fn sort_keys<K: AsRef<[u8]> + Ord>(keys: &mut [K]) -> Result<(), BadInput> {
     if exceeds_set_limits(keys.len(), keys.iter().map(|key| key.as_ref().len()).sum()) {
         return Err(BadInput::SetTooLarge);
     }
+
     keys.sort_unstable();
     match keys.windows(2).find(|pair| pair[0] == pair[1]) {
         Some(pair) => Err(BadInput::SameResourceTwice {
@@ -286,7 +287,8 @@ pub(crate) fn bounded_name(name: &[u8]) -> &[u8] {
 pub(crate) fn bounded_set<K: for<'a> From<&'a [u8]>>(
     names: impl IntoIterator<Item: AsRef<[u8]>>,
 ) -> Vec<K> {
-    let (mut set, mut bytes) = (Vec::new(), 0);
+    let mut set = Vec::new();
+    let mut bytes = 0;
     for name in names {
         let name = bounded_name(name.as_ref());
         bytes += name.len();

@@ -73,10 +73,12 @@ impl Lease {
         if ttl > longest {
             return Err(BadInput::TtlTooLong { ttl, longest });
         }
+
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         if ttl_ms == 0 {
             return Err(BadInput::TtlBelowMillisecond { ttl });
         }
+
         let whole = Duration::from_millis(ttl_ms);
         let drift = drift.of(whole);
         if drift >= whole {

@@ -64,6 +64,7 @@ impl ReleaseRound {
 
     /// Records a master's reply or failure.
     pub fn handle_answer(&mut self, master: usize, answer: Deletion) {
+        // Of two deletes, the one that has not answered may be the one that removed the key.
         if answer != Deletion::Deleted && self.twice.contains(master) {
             self.twice.remove(master);
             if answer == Deletion::Failed {
@@ -71,6 +72,7 @@ impl ReleaseRound {
             }
             return;
         }
+
         let answer = match answer {
             Deletion::NotOurs if self.doubted.contains(master) => Deletion::Failed,
             Deletion::Deleted | Deletion::NotOurs | Deletion::Failed => answer,
@@ -83,6 +85,7 @@ impl ReleaseRound {
         if !self.tally.record(master, vote) || self.outcome.is_some() {
             return;
         }
+
         self.outcome = if self.tally.standing() == Standing::Won {
             Some(ReleaseOutcome::WasOurs)
         } else if self.tally.is_denied() {

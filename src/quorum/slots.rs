@@ -68,11 +68,13 @@ impl SlotSearch {
     /// Takes in each slot's occupancy and remaining TTL. `draw` is a random number.
     pub fn handle_survey(&mut self, slots: &[(Occupancy, Duration)], draw: u64) {
         self.surveyed = true;
+
         let all = 0..slots.len();
         self.candidates = all
             .clone()
             .filter(|slot| slots[*slot].0 != Occupancy::Held)
             .collect();
+
         if let Some(start) = usize::try_from(draw >> 32)
             .ok()
             .and_then(|draw| draw.checked_rem(self.candidates.len()))

@@ -39,34 +39,49 @@ impl Certainty {
         age: Duration,
         mut config: AdmissionConfig,
     ) -> Self {
-        let markers = || [&seen].into_iter().chain(others).filter_map(|it| it.marker);
+        let markers = || {
+            [&seen]
+                .into_iter()
+                .chain(others)
+                .filter_map(|observation| observation.marker)
+        };
+
         // A client that only reads need not know the maximum TTL. But a misconfigured one may have
         // marked the emptied masters, so its own value stands in for those of unread masters.
-        let own = (others.len() + 1 < config.masters).then_some(config.longest_ttl);
-        let longest = markers().map(|it| it.longest_ttl).chain(own).max();
-        config.longest_ttl = longest.unwrap_or(config.longest_ttl);
+        let own_ttl = (others.len() + 1 < config.masters).then_some(config.longest_ttl);
+        let longest_ttl = markers()
+            .map(|marker| marker.longest_ttl)
+            .chain(own_ttl)
+            .max();
+        config.longest_ttl = longest_ttl.unwrap_or(config.longest_ttl);
         let period = config.quarantine().saturating_add(age);
+
         // The editor changes only markers that have its maximum TTL.
         config.longest_ttl = markers()
             .next()
-            .map_or(config.longest_ttl, |it| it.longest_ttl);
+            .map_or(config.longest_ttl, |marker| marker.longest_ttl);
         config.policy = RestartPolicy::Usual;
-        let write = match is_in_use || markers().any(|it| it.state == MarkerState::Member) {
+        let editor: MarkerEditor = MarkerEditor::new(config, None);
+
+        // Work out the marker that an acquiring client would leave, without storing it.
+        let has_members = is_in_use || markers().any(|marker| marker.state == MarkerState::Member);
+        let write = match has_members {
             true => Write::Quarantine,
             // A client has found that it may not take this master for a new one.
             false if seen.live_marker().is_some() => Write::Look,
             false => Write::Claim,
         };
-        let editor: MarkerEditor = MarkerEditor::new(config, None);
         let seen = editor.corroborate(seen, others.iter().copied());
         let edited = editor.edit(0, Order::new(write, None, &config), &seen, &[]);
+
+        // A *fresh* marker only assumes that the master is new, so its uptime decides.
+        let marker = edited
+            .or(seen.marker)
+            .filter(|marker| marker.state != MarkerState::Fresh);
         let is_past = |since: ServerTime| {
             since <= ServerTime::LONG_AGO || since.plus(period) <= seen.server.time
         };
-        match edited
-            .or(seen.marker)
-            .filter(|it| it.state != MarkerState::Fresh)
-        {
+        match marker {
             Some(marker) if is_past(marker.since) => Self::Certain,
             Some(_) => Self::Unknown,
             None if seen.server.uptime >= period => Self::Certain,
@@ -103,46 +118,62 @@ pub(crate) fn conclude<T: Copy + Ord>(
     masters: &[(Content<T>, Certainty)],
 ) -> (Conclusion<T>, Certainty) {
     let quorum = quorum_of(masters.len());
-    let count = |wanted: Content<T>| masters.iter().filter(|it| it.0 == wanted).count();
+    let count = |wanted: Content<T>| {
+        masters
+            .iter()
+            .filter(|(content, _)| *content == wanted)
+            .count()
+    };
+    let is_exclusive = |token: &T| count(Content::Exclusive(*token)) > 0;
+
     let mut votes = BTreeMap::<T, usize>::new();
-    for token in masters.iter().flat_map(|it| it.0.tokens()) {
+    for token in masters.iter().flat_map(|(content, _)| content.tokens()) {
         *votes.entry(*token).or_default() += 1;
     }
-    let absence_of = |token: Option<&T>| {
-        let certainty = |(content, certainty): &(Content<T>, _)| match token
-            .is_some_and(|token| content.tokens().contains(token))
-        {
-            true => Certainty::Unknown,
-            false => *certainty,
-        };
-        Certainty::of_absence(masters.iter().map(certainty).collect())
-    };
-    let holders = Vec::from_iter(votes.keys().copied().filter(|it| votes[it] >= quorum));
-    let is_exclusive = |token: &T| count(Content::Exclusive(*token)) > 0;
+    let holders = Vec::from_iter(votes.keys().copied().filter(|token| votes[token] >= quorum));
+
     // A further reader does not contradict the others.
     let is_rival = |token: &&T| {
         let excludes = |holder| holder != *token && (is_exclusive(holder) || is_exclusive(token));
         holders.first().is_none_or(excludes)
     };
-    let rivals = votes.keys().filter(is_rival).map(|it| absence_of(Some(it)));
-    let certainty = rivals.fold(absence_of(None), Ord::max);
+    let rivals = votes.keys().filter(is_rival);
+
+    // The conclusion is as certain as the absence of each rival, and of one that no master shows.
+    let certainty = rivals
+        .map(|rival| absence_of(Some(rival), masters))
+        .fold(absence_of(None, masters), Ord::max);
     // An emptied master has lost keys, but shows no outdated ones.
     let of_keys = match certainty {
         Certainty::Certain | Certainty::IfNew => Certainty::Certain,
         Certainty::Unknown => Certainty::Unknown,
     };
-    let [unread, free, others] = [Content::Unread, Content::Free, Content::NotALock].map(count);
+
+    let [unread, free, not_locks] = [Content::Unread, Content::Free, Content::NotALock].map(count);
     let spare = masters.len() - quorum;
     match holders.first() {
         Some(token) if is_exclusive(token) => (Conclusion::Held(*token, votes[token]), of_keys),
         Some(_) => (Conclusion::Shared(holders), of_keys),
-        None if others > spare => (Conclusion::NotALock, of_keys),
+        None if not_locks > spare => (Conclusion::NotALock, of_keys),
         None if free >= quorum => (Conclusion::Free, certainty),
-        None if free + unread >= quorum || others + unread > spare => {
+        None if free + unread >= quorum || not_locks + unread > spare => {
             (Conclusion::Vacant, certainty)
         }
         None => (Conclusion::Split, certainty),
     }
+}
+
+/// How certain it is that `token` does not hold the lock. `None` stands for a token that no master
+/// shows.
+fn absence_of<T: PartialEq>(token: Option<&T>, masters: &[(Content<T>, Certainty)]) -> Certainty {
+    // A master that shows the token is no evidence of its absence.
+    let evidence = masters.iter().map(|(content, certainty)| {
+        match token.is_some_and(|token| content.tokens().contains(token)) {
+            true => Certainty::Unknown,
+            false => *certainty,
+        }
+    });
+    Certainty::of_absence(evidence.collect())
 }
 
 impl<T> Content<T> {

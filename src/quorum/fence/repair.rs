@@ -60,6 +60,7 @@ impl RepairStep {
                 .enumerate()
                 .filter_map(|(master, stage)| Some((master, (*stage)?)))
         };
+
         if stages()
             .filter(|(_, stage)| *stage == CopyStage::Done)
             .count()
@@ -67,6 +68,7 @@ impl RepairStep {
         {
             return Self::Complete;
         }
+
         let furthest = stages()
             .filter(|(_, stage)| *stage != CopyStage::Done)
             .max_by_key(|(_, stage)| *stage);

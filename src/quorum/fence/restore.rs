@@ -58,8 +58,11 @@ impl Restoration {
     /// `MayRepeat` requires a quorum to have lost data, so that further replies cannot help.
     pub fn step(&self) -> RestoreStep {
         let masters = self.readings.len();
-        let (mut intact, mut lost) = (0, 0);
-        let (mut max_intact, mut max_overall) = (None, None);
+
+        let mut intact = 0;
+        let mut lost = 0;
+        let mut max_intact = None;
+        let mut max_overall = None;
         for reading in self.readings.iter().flatten() {
             match *reading {
                 CounterReading::Whole(counter) => {
@@ -73,10 +76,12 @@ impl Restoration {
                 }
             }
         }
+
         let meets_every_quorum = RepairStep::sources_needed(masters);
         if intact >= meets_every_quorum {
             RestoreStep::Raise(max_intact)
         } else if masters.saturating_sub(lost) >= meets_every_quorum {
+            // The masters that have not replied may be intact.
             RestoreStep::Wait
         } else {
             RestoreStep::MayRepeat(max_overall)

@@ -134,13 +134,16 @@ impl<R: FenceRules> FencedRound<R> {
         if master >= tally.masters() || tally.has_voted(master) {
             return;
         }
+
+        // As a failed vote, the grant is not counted but is still rolled back (invariant 3).
         if !self.may_count.contains(master) || counters.len() != self.resources {
             self.handle_vote(master, Vote::Failed(ErrorClass::Transient), now);
             return;
         }
-        let takes_part = self.acquire.outcome().is_none();
+
+        let is_before_decision = self.acquire.outcome().is_none();
         self.acquire.handle_vote(master, Vote::Granted, now);
-        if takes_part {
+        if is_before_decision {
             self.store_grant(master, counters);
         } else {
             self.handle_late_grant(master, counters);
@@ -332,6 +335,7 @@ impl<R: FenceRules> FencedRound<R> {
         if self.fences.is_empty() {
             return;
         }
+
         let pairs = || counters.iter().zip(&self.fences);
         let is_behind = pairs().any(|(counter, fence)| counter < fence);
         if pairs().any(|(counter, fence)| counter > fence) {
@@ -341,6 +345,8 @@ impl<R: FenceRules> FencedRound<R> {
         } else if !R::RAISE_ONLY_USED {
             self.low.insert(master);
         }
+
+        // Its counters tell the background raise which of them to lift.
         if is_behind {
             self.store_grant(master, counters);
         }
@@ -380,12 +386,20 @@ impl<R: FenceRules> FencedRound<R> {
     /// Fixes the tokens once a quorum has granted.
     fn choose_fences(&mut self, now: Moment) {
         let highest = |index: usize| {
-            let counters = self.grants.iter().filter_map(|(_, all)| all.get(index));
-            counters.copied().fold(self.lowest, Fence::max)
+            let granted = self
+                .grants
+                .iter()
+                .filter_map(|(_, counters)| counters.get(index));
+            granted.copied().fold(self.lowest, Fence::max)
         };
         self.fences = (0..self.resources).map(highest).collect();
+
+        // A master whose counters equal the tokens stores them already. The others need a raise.
         let used: Members = self.grants.iter().map(|(master, _)| *master).collect();
-        let low = self.grants.iter().filter(|(_, all)| self.is_below(all));
+        let low = self
+            .grants
+            .iter()
+            .filter(|(_, counters)| self.is_below(counters));
         self.low = low.map(|(master, _)| *master).collect();
         self.accepted = used.without(self.low);
         self.durable_on = self.accepted;
@@ -395,13 +409,14 @@ impl<R: FenceRules> FencedRound<R> {
     fn decide_second_round(&mut self, valid_until: Moment, now: Moment) {
         let quorum = self.tally().quorum();
         let late = now >= valid_until.minus(self.min_validity);
-        let open = self.low.without(self.answered()).len();
-        let more = if R::RAISE_ONLY_USED {
+        let unanswered_raises = self.low.without(self.answered()).len();
+        let possible_late_grants = if R::RAISE_ONLY_USED {
             0
         } else {
             self.tally().open()
         };
-        if self.accepted.len() + open + more < quorum {
+
+        if self.accepted.len() + unanswered_raises + possible_late_grants < quorum {
             self.outcome = Some(AcquireOutcome::Refused);
         } else if late {
             self.outcome = Some(AcquireOutcome::TooSlow);

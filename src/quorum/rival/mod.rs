@@ -106,11 +106,13 @@ impl RivalCheck<'_> {
             replicas,
             ..
         } = *self;
+
         let recorded = self.recorded_links.filter(|_| after.links.is_some());
         let found = match recorded {
             Some(recorded) => after.judge_links(recorded, before.offset, replicas),
             None => syncs::judge(self),
         };
+
         match found {
             NoRival if recorded.is_some() => NoRival,
             Undecided if !self.is_last => Undecided,

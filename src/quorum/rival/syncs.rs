@@ -12,10 +12,14 @@ use super::{ReplicaLine, Replication, RivalCheck, RivalVerdict, must_stay};
 use std::collections::BTreeSet;
 
 pub(super) fn judge(check: &RivalCheck<'_>) -> RivalVerdict {
-    let (before, after, must_stay) = (check.before, check.after, must_stay(check.replicas));
+    let RivalCheck { before, after, .. } = *check;
+    let must_stay = must_stay(check.replicas);
     if before.full_syncs != after.full_syncs {
         return RivalVerdict::Changed;
     }
+
+    // Each unrecorded synchronization may be a replica's return from a rival, so that many more
+    // than `must_stay` have to be present.
     let counts = after.full_syncs.zip(check.recorded_syncs);
     let wanted = match counts.map(|(count, recorded)| count.checked_sub(recorded)) {
         None | Some(Some(0)) => return RivalVerdict::NoRival,
@@ -23,28 +27,34 @@ pub(super) fn judge(check: &RivalCheck<'_>) -> RivalVerdict {
         // The statistics were reset.
         Some(None) => return RivalVerdict::Promoted,
     };
+
     if !addresses(before).eq(addresses(after)) {
         return RivalVerdict::Changed;
     }
+
     // Sets, because Valkey can list two links for one synchronization.
-    let (mut certain, mut possible) = (BTreeSet::new(), BTreeSet::new());
+    let mut certain = BTreeSet::new();
+    let mut possible = BTreeSet::new();
     for (place, line) in after.lines.iter().enumerate() {
         let is_silent = line.acknowledged <= before.offset;
         let may_have_moved = line.is_online && place + 1 < after.lines.len();
         if is_silent && (may_have_moved || possible.len() < must_stay) {
             continue;
         }
+
         possible.insert(line.address);
         if !(is_silent && line.may_be_uncounted) {
             certain.insert(line.address);
         }
     }
+
     let suffice = |replicas: BTreeSet<u64>| replicas.len() as u64 >= wanted;
     if suffice(certain) {
         RivalVerdict::NoRival
     } else if suffice(possible) {
         RivalVerdict::Postponed
     } else if suffice(addresses(after).collect()) {
+        // Enough are listed, and the silent ones may still acknowledge.
         RivalVerdict::Undecided
     } else {
         RivalVerdict::Promoted
