@@ -108,47 +108,64 @@ impl Confirmation {
     /// The fault is always `Unconfirmed`, even after an error reply. Passing on the server's own
     /// error would tell the caller that the earlier commands did not run.
     pub(crate) fn verify(&self, replies: &mut Vec<Value>) -> Result<Option<Survey>, Fault> {
-        let unconfirmed = |detail: String| Fault::with_detail(FaultKind::Unconfirmed, detail);
+        // All replies are removed before any is judged, in the reverse order of the commands.
         let mut pop = |was_sent: bool| {
             let reply = was_sent
                 .then(|| parse::into_result(replies.pop()))
                 .transpose();
             reply.map_err(|fault| unconfirmed(fault.in_cluster().to_string()))
         };
-        let (list, info) = (pop(self.surveys), pop(self.surveys));
-        let (waited, written) = (pop(true), pop(true));
-        let (earlier_info, earlier_list) = (pop(self.surveys), pop(self.lists_twice()));
-        let (needed, timeout) = (must_confirm(self.replicas), self.timeout);
-        match written.and(waited)?.unwrap_or(Value::Nil) {
-            Value::Int(count) if usize::try_from(count).is_ok_and(|count| count >= needed) => {}
-            Value::Int(count) => {
-                return Err(unconfirmed(format!(
-                    "{count} of the {needed} needed answered within {timeout:.0?}; they are down \
-                     or slow, or follow another primary"
-                )));
-            }
-            other => return Err(unconfirmed(parse::unexpected("WAIT", &other).to_string())),
-        }
-        let Some((earlier_info, info)) = earlier_info?.zip(info?) else {
+        let later_list = pop(self.surveys);
+        let later_info = pop(self.surveys);
+        let waited = pop(true);
+        let written = pop(true);
+        let earlier_info = pop(self.surveys);
+        let earlier_list = pop(self.lists_twice());
+
+        self.check_acknowledgements(written.and(waited)?.unwrap_or(Value::Nil))?;
+
+        let Some((earlier_info, later_info)) = earlier_info?.zip(later_info?) else {
             return Ok(None);
         };
-        let [earlier_info, info] =
-            [&earlier_info, &info].map(|it| parse::text(it).unwrap_or_default());
+        let earlier_info = parse::text(&earlier_info).unwrap_or_default();
+        let later_info = parse::text(&later_info).unwrap_or_default();
+        let earlier_list = earlier_list?;
+        let later_list = later_list?;
+
         let reading = |info, list: Option<Value>| Replication {
             links: list.as_ref().map(links::ids),
             ..links::parse_info(info, "", false)
         };
-        let (earlier_list, list) = (earlier_list?, list?);
         let migrations = |list: &Option<Value>| list.as_ref().map_or(Vec::new(), links::migrations);
-        let later = migrations(&list);
-        let mut after = reading(info, list);
-        after.discount_migrations(&migrations(&earlier_list), &later);
+        let later_migrations = migrations(&later_list);
+        let mut after = reading(later_info, later_list);
+        after.discount_migrations(&migrations(&earlier_list), &later_migrations);
+
+        // If one acknowledgement suffices, no replica can be counted twice, and the earlier list
+        // was only for the migrations.
+        let before = reading(earlier_info, earlier_list.filter(|_| self.needs_several()));
         Ok(Some(Survey {
             replicas: self.replicas,
-            before: reading(earlier_info, earlier_list.filter(|_| self.needs_several())),
+            before,
             after,
-            replication_id: field(info, "master_replid"),
+            replication_id: field(later_info, "master_replid"),
         }))
+    }
+
+    /// Fails unless the `reply` to `WAIT` counts enough replicas.
+    fn check_acknowledgements(&self, reply: Value) -> Result<(), Fault> {
+        let needed = must_confirm(self.replicas);
+        let timeout = self.timeout;
+        match reply {
+            Value::Int(count) if usize::try_from(count).is_ok_and(|count| count >= needed) => {
+                Ok(())
+            }
+            Value::Int(count) => Err(unconfirmed(format!(
+                "{count} of the {needed} needed answered within {timeout:.0?}; they are down or \
+                 slow, or follow another primary"
+            ))),
+            other => Err(unconfirmed(parse::unexpected("WAIT", &other).to_string())),
+        }
     }
 
     /// The same commands without waiting, each with what it means if the server forbids or lacks it.
@@ -163,4 +180,8 @@ impl Confirmation {
             ),
         ]
     }
+}
+
+fn unconfirmed(detail: String) -> Fault {
+    Fault::with_detail(FaultKind::Unconfirmed, detail)
 }

@@ -73,10 +73,13 @@ impl Group {
         if self.config.topology == Topology::Single {
             return Ok(endpoint.clone());
         }
-        let (informants, wait_for_all) = (self.informants(), self.found().lacked_majority);
+
+        let informants = self.informants();
+        let wait_for_all = self.found().lacked_majority;
         let mut answers = self.no_answers(informants.len());
         let mut replies = self.ask_all(endpoint, &informants, timeout);
         let mut grace = None;
+
         while answers.majority().is_none() && answers.latest.iter().any(Option::is_none) {
             let (index, answer) = tokio::select! {
                 biased;
@@ -84,12 +87,14 @@ impl Group {
                 Some(()) = OptionFuture::from(grace.as_mut()) => break,
             };
             answers.latest[index] = Some(answer);
+
             // After the first answer, wait only half the timeout for a majority. The others may be
             // hung, and connecting to the primary needs the rest of the time.
             if answers.most_named().is_some() && !wait_for_all {
                 grace.get_or_insert_with(|| Box::pin(sleep(timeout / 2)));
             }
         }
+
         let Some((_, informant, named)) = answers.most_named() else {
             return Err(answers.failure(&informants));
         };
@@ -97,6 +102,7 @@ impl Group {
             named: named.clone(),
             lacked_majority: answers.majority().is_none(),
         };
+
         let announcer = match self.is_cluster() {
             true => Announcer::ClusterNode(informants[informant].clone()),
             false => Announcer::Sentinel(informants[informant].clone()),
@@ -148,6 +154,7 @@ impl Group {
         timeout: Duration,
     ) -> Fault {
         let is_doubtful = self.is_cluster() && self.found().lacked_majority;
+
         if self.config.topology == Topology::Sentinel || is_doubtful {
             sleep(WATCH_EVERY).await;
             let mut answers = self.no_answers(self.config.seeds.len());
@@ -158,6 +165,8 @@ impl Group {
                     let detail = "most hosts of the URL are in another Cluster";
                     return Fault::with_detail(FaultKind::Redirected, detail);
                 }
+
+                // A Cluster is watched only for a rebuild; its own nodes report a new primary.
                 let is_new = |primary: &&Node| !is_doubtful && Some(*primary) != current;
                 if let Some(primary) = answers.majority().filter(is_new) {
                     let detail = format!("the Sentinels name {primary} as the primary");
@@ -165,6 +174,7 @@ impl Group {
                 }
             }
         }
+
         std::future::pending().await
     }
 
@@ -174,7 +184,8 @@ impl Group {
         let Some(current) = self.primary().filter(|_| self.is_cluster()) else {
             return std::future::pending().await;
         };
-        let id = self.found().named.primary_id.clone();
+        let primary_id = self.found().named.primary_id.clone();
+
         loop {
             sleep(REFRESH_EVERY).await;
             let mut named = match self.ask_cluster(&mut connection, &current).await {
@@ -185,11 +196,14 @@ impl Group {
                 Err(fault) if fault.kind() == FaultKind::NoPrimary => return fault,
                 Err(_) => continue,
             };
-            if named.primary_id != id {
+
+            // Compare IDs, since the same primary may be named by another address.
+            if named.primary_id != primary_id {
                 let detail = format!("it names {} as the primary", named.nodes[0]);
                 self.found().named = named;
                 return Fault::with_detail(FaultKind::Redirected, detail);
             }
+
             // A node may know itself by another address than the one that reached it.
             named.nodes[0] = current.clone();
             self.found().named = named;
@@ -210,7 +224,8 @@ impl Group {
 
     /// The URL's hosts and, in a Cluster, the nodes last seen serving the slot, in case the former are gone.
     fn informants(&self) -> Vec<Node> {
-        let (seeds, found) = (&self.config.seeds, self.found());
+        let seeds = &self.config.seeds;
+        let found = self.found();
         let learned = found
             .named
             .nodes
@@ -262,7 +277,9 @@ impl Group {
                 Ok((connection, named))
             }
         };
-        let (informant, login) = (endpoint.at(node), &self.config.sentinel_login);
+
+        let informant = endpoint.at(node);
+        let login = &self.config.sentinel_login;
         match self.is_cluster() {
             true => informant.log_in(timeout, exchange).await,
             false => informant.log_in_to_sentinel(login, timeout, exchange).await,
@@ -297,20 +314,25 @@ impl Group {
         let Value::Int(slot) = slot else {
             return Err(parse::unexpected("CLUSTER KEYSLOT", &slot));
         };
+
+        // Each range lists its first and last slot, then its primary, and then the replicas.
         let ranges = send(connection, &[b"CLUSTER", b"SLOTS"]).await?;
-        let serves = |range: &Value| match range.as_sequence()? {
+        let serving_nodes = |range: &Value| match range.as_sequence()? {
             [Value::Int(first), Value::Int(last), primary, replicas @ ..]
                 if (*first..=*last).contains(&slot) =>
             {
-                let replicas = replicas.iter().filter_map(|at| node_in(at, Some(asked)));
+                let replicas = replicas
+                    .iter()
+                    .filter_map(|replica| node_in(replica, Some(asked)));
                 let nodes = [node_in(primary, Some(asked))?].into_iter().chain(replicas);
                 Some((nodes.collect(), node_id(primary)))
             }
             _ => None,
         };
+
         let ids = node_ids(&ranges);
         let mut ranges = ranges.as_sequence().unwrap_or_default().iter();
-        let (nodes, primary_id) = ranges.find_map(serves).ok_or_else(|| {
+        let (nodes, primary_id) = ranges.find_map(serving_nodes).ok_or_else(|| {
             let detail = format!("it knows no node that serves slot {slot}");
             Fault::with_detail(FaultKind::NoPrimary, detail)
         })?;
@@ -333,6 +355,8 @@ impl Answers {
     /// The primary that is named most often: how often, and the index and answer of the first
     /// informant that names it. The URL's order breaks a tie.
     fn most_named(&self) -> Option<(usize, usize, &Named)> {
+        // After a rebuild, only the URL's hosts in the new Cluster count. Otherwise, answers from
+        // another Cluster do not.
         let is_rebuilt = self.is_rebuilt();
         let asked = if is_rebuilt {
             self.seeds
@@ -345,11 +369,14 @@ impl Answers {
                 .filter_map(|(index, answer)| Some((index, answer.as_ref()?.as_ref().ok()?)))
                 .filter(|(_, named)| is_other_cluster(&named.ids, &self.known) == is_rebuilt)
         };
+
         let count = |named: &Named| {
             valid()
-                .filter(|(_, it)| it.nodes[0] == named.nodes[0])
+                .filter(|(_, other)| other.nodes[0] == named.nodes[0])
                 .count()
         };
+
+        // Reversed, because `max_by_key` returns the last of equal elements.
         let counted = valid()
             .rev()
             .map(|(index, named)| (count(named), index, named));

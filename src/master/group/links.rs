@@ -100,37 +100,40 @@ fn numbers<'a>(
 /// Reads two sections of `INFO`. `stats` must be the later one, so that it counts each listed link,
 /// except that a server that `counts_late` may list one as waiting first.
 pub(crate) fn parse_info(replication: &str, stats: &str, counts_late: bool) -> Replication {
-    let line = |line: &str| {
-        let (address, rest) = line
-            .strip_prefix("slave")?
-            .split_once(":ip=")?
-            .1
-            .split_once(",state=")?;
-        let (state, rest) = rest.split_once(",offset=")?;
-        Some(ReplicaLine {
-            acknowledged: rest.split(',').next()?.parse().ok()?,
-            address: stable_hash(address.as_bytes()),
-            is_online: state == "online",
-            may_be_uncounted: counts_late && state == "wait_bgsave",
-        })
-    };
-    let lines = Vec::from_iter(replication.lines().filter_map(line));
-    let connected = field_text(replication, "connected_slaves").and_then(|it| it.parse().ok());
-    let offset = field_text(replication, "master_repl_offset").and_then(|it| it.parse().ok());
+    let parse_line = |line| replica_line(line, counts_late);
+    let lines = Vec::from_iter(replication.lines().filter_map(parse_line));
+
+    let connected = field_text(replication, "connected_slaves").and_then(|text| text.parse().ok());
+    let offset = field_text(replication, "master_repl_offset").and_then(|text| text.parse().ok());
     Replication {
         // Without it, no acknowledgement is known to be new.
         offset: offset.unwrap_or(u64::MAX),
         omitted: connected.unwrap_or(0_usize).saturating_sub(lines.len()),
         lines,
         links: None,
-        full_syncs: field_text(stats, "sync_full").and_then(|it| it.parse().ok()),
+        full_syncs: field_text(stats, "sync_full").and_then(|text| text.parse().ok()),
     }
+}
+
+/// Reads a line such as `slave0:ip=10.0.0.2,port=6379,state=online,offset=42,lag=0`.
+fn replica_line(line: &str, counts_late: bool) -> Option<ReplicaLine> {
+    let (_, rest) = line.strip_prefix("slave")?.split_once(":ip=")?;
+    let (address, rest) = rest.split_once(",state=")?;
+    let (state, rest) = rest.split_once(",offset=")?;
+    Some(ReplicaLine {
+        acknowledged: rest.split(',').next()?.parse().ok()?,
+        address: stable_hash(address.as_bytes()),
+        is_online: state == "online",
+        may_be_uncounted: counts_late && state == "wait_bgsave",
+    })
 }
 
 /// Whether a service hides its links: neither reading around a confirmed write shows any.
 pub(crate) fn are_hidden(before: &Replication, after: &Replication) -> bool {
-    [before, after].iter().all(|it| {
-        it.links.as_ref().is_none_or(Vec::is_empty) || it.lines.is_empty() || it.offset == u64::MAX
+    [before, after].iter().all(|reading| {
+        reading.links.as_ref().is_none_or(Vec::is_empty)
+            || reading.lines.is_empty()
+            || reading.offset == u64::MAX
     })
 }
 

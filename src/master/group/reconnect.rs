@@ -31,7 +31,7 @@ impl Group {
     ) -> Result<(Connected, Option<Node>), Fault> {
         let located = Box::pin(self.locate(endpoint, timeout)).await;
         let primary = self.primary();
-        let unnamed = match located {
+        let discovery_fault = match located {
             Ok(located) => {
                 let connected = connect(&located, self, None, timeout, on_end).await?;
                 if connected.objection.is_none() {
@@ -41,13 +41,17 @@ impl Group {
             }
             Err(fault) => fault,
         };
+
+        // Nobody has named a primary, so fall back to the last known one.
         let may_return = self.config.topology == Topology::Sentinel && self.confirms();
         let last = self.last_primary().clone();
         // The Sentinels may have named a successor before they fell silent.
         let last = last.filter(|(node, _)| may_return && Some(node) == primary.as_ref());
         let Some((node, run_id)) = last else {
-            return Err(unnamed);
+            return Err(discovery_fault);
         };
+
+        // The handshake refuses any other process than the one with this `run_id`.
         let endpoint = endpoint.at(&node);
         let fault = match Box::pin(connect(&endpoint, self, Some(&run_id), timeout, on_end)).await {
             Ok(connected) => match connected.objection {
@@ -56,7 +60,7 @@ impl Group {
             },
             Err(fault) => fault,
         };
-        Err(unnamed.followed_by(&format!("the last known primary, {node}: {fault}")))
+        Err(discovery_fault.followed_by(&format!("the last known primary, {node}: {fault}")))
     }
 
     fn last_primary(&self) -> MutexGuard<'_, Option<(Node, String)>> {
