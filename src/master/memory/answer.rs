@@ -84,24 +84,29 @@ fn on_keys(store: &mut Store, words: &[Vec<u8>]) -> Option<Answer> {
 
 /// `SET key value [NX] [PX ttl]`.
 fn set(store: &mut Store, words: &[Vec<u8>]) -> Answer {
-    let (mut ttl, mut only_if_absent, mut at) = (None, false, 3);
-    while let Some(option) = words.get(at) {
+    let mut ttl = None;
+    let mut only_if_absent = false;
+    let mut index = 3;
+    while let Some(option) = words.get(index) {
         match option.to_ascii_uppercase().as_slice() {
             b"NX" => only_if_absent = true,
             b"PX" => {
-                at += 1;
-                ttl = Some(unsigned(words, at)?);
+                index += 1;
+                ttl = Some(unsigned(words, index)?);
             }
             _ => return Err(ErrorReply::new("ERR this SET knows only NX and PX")),
         }
-        at += 1;
+        index += 1;
     }
-    let (key, value) = (word(words, 1), word(words, 2));
+
+    let key = word(words, 1);
+    let value = word(words, 2);
     if ttl == Some(0) || words.len() < 3 {
         return Err(ErrorReply::new(
             "ERR SET needs a key, a value and no TTL of zero",
         ));
     }
+
     if only_if_absent && store.has(key) {
         return Ok(Value::Nil);
     }
@@ -121,9 +126,12 @@ fn eval(
             "ERR an in-process master knows only quorumlock's own scripts",
         ));
     };
+
+    // The simulation's stand-in for an ACL that forbids the floors.
     if script == Script::MaySet && !process.allows_floors {
         return Ok(Value::Int(0));
     }
+
     let rest = words.get(3..).unwrap_or_default();
     let count = usize::try_from(number_of(word(words, 2))?).ok();
     let Some((keys, args)) = count.and_then(|count| rest.split_at_checked(count)) else {
@@ -131,6 +139,7 @@ fn eval(
             "ERR more keys are announced than there are",
         ));
     };
+
     let mut published = Vec::new();
     let run = if is_batch { run_batch } else { run };
     let answer = run(
@@ -157,10 +166,13 @@ fn scan(store: &Store, words: &[Vec<u8>]) -> Answer {
             "ERR this SCAN needs MATCH prefix* and COUNT",
         ));
     };
-    let (cursor, count) = (unsigned(words, 1)?, unsigned(words, 5)?);
+    let cursor = unsigned(words, 1)?;
+    let count = unsigned(words, 5)?;
+
     let hashed = store.keys().map(|key| (quorum::stable_hash(key) >> 1, key));
     let mut keys: Vec<_> = hashed.filter(|(hash, _)| *hash >= cursor).collect();
     keys.sort_unstable();
+
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let next = keys.get(count).map_or(0, |(hash, _)| *hash);
     let page = keys.iter().take(count).map(|(_, key)| key);
@@ -190,6 +202,7 @@ fn info(section: &[u8], server: &ServerFacts, store: &Store) -> String {
         "# Server\r\nvalkey_version:9.0.0\r\nrun_id:{run_id}\r\nuptime_in_seconds:{uptime}\r\n"
     );
     let replication = "# Replication\r\nrole:master\r\nsecond_repl_offset:-1\r\n";
+
     match section.to_ascii_lowercase().as_slice() {
         b"server" => server,
         b"replication" => replication.to_owned(),

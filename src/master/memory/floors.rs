@@ -50,19 +50,24 @@ pub(super) fn acquire(store: &mut Store, call: &Call<'_>) -> Answer {
     if let Some(index) = locks.iter().position(|key| store.has(key)) {
         return Ok(one_based(index));
     }
-    let (ttl, mut tokens) = (call.ttl_ms()?, Vec::new());
+
+    let ttl = call.ttl_ms()?;
+    let mut tokens = Vec::new();
     for (counter, floor_key) in call.keys[count..].iter().zip(&call.keys[2 * count..]) {
         let floor = non_negative(store, floor_key)?;
         let latest = non_negative(store, counter)?.max(floor).unwrap_or(0);
         if latest >= largest_token() {
             return Err(counter_overflow());
         }
+
+        // Only a counter that has a floor may expire.
         if floor.is_some() {
             set(store, floor_key, latest + 1, None);
         }
         set(store, counter, latest + 1, floor.map(|_| ttl));
         tokens.push(Value::Int(latest + 1));
     }
+
     for key in locks {
         store.set(key, call.token(), Some(ttl));
     }
@@ -77,6 +82,7 @@ pub(super) fn raise(store: &mut Store, call: &Call<'_>) -> Answer {
             return Ok(Value::Int(0));
         }
     }
+
     for (index, (counter, value)) in storage.iter().zip(values).enumerate() {
         let current = match (store.number(counter)?, storage.get(values.len() + index)) {
             (None, Some(floor)) => store.number(floor)?,
@@ -86,14 +92,19 @@ pub(super) fn raise(store: &mut Store, call: &Call<'_>) -> Answer {
             return Ok(Value::Int(-1));
         }
     }
-    let (keys, args) = (storage, values);
-    spread(store, &Call { keys, args }).map(|_| Value::Int(1))
+
+    let raises = Call {
+        keys: storage,
+        args: values,
+    };
+    spread(store, &raises).map(|_| Value::Int(1))
 }
 
 pub(super) fn spread(store: &mut Store, call: &Call<'_>) -> Answer {
     let mut result = 1;
     for (index, (counter, value)) in call.keys.iter().zip(call.args).enumerate() {
-        let (value, mut floored) = (number_of(value)?, false);
+        let value = number_of(value)?;
+        let mut floored = false;
         if let Some(key) = call.keys.get(call.args.len() + index)
             && let Some(floor) = store.number(key)?
         {
@@ -103,6 +114,7 @@ pub(super) fn spread(store: &mut Store, call: &Call<'_>) -> Answer {
                 false => set(store, key, value, None),
             }
         }
+
         match store.number(counter)? >= Some(value) {
             true => result = -1,
             false => set_counter(store, counter, value, floored),

@@ -140,7 +140,8 @@ impl Memory {
     /// Serves a connection in the runtime that this is called in, unless the master is down.
     pub(crate) fn accept(self: &Arc<Self>, stream: impl Stream) -> io::Result<()> {
         let (sender, answers) = unbounded_channel();
-        let (memory, recovered) = (Arc::downgrade(self), Arc::new(Notify::new()));
+        let memory = Arc::downgrade(self);
+        let recovered = Arc::new(Notify::new());
         let id = self.lock().admit(sender, Arc::clone(&recovered))?;
         tokio::spawn(session::serve(memory, id, stream, answers, recovered));
         Ok(())
@@ -236,7 +237,8 @@ impl State {
     }
 
     fn execute(&mut self, memory: &Memory, words: &[Vec<u8>]) -> Answer {
-        let (now, mut messages) = ((memory.clock)(), Vec::new());
+        let now = (memory.clock)();
+        let mut messages = Vec::new();
         self.store.advance(now);
         let store = &mut self.store;
         let mut answer = answer::answer(store, &self.process, now, words, &mut messages);
@@ -272,6 +274,7 @@ impl State {
             b"unsubscribe" => false,
             _ => return None,
         };
+
         let peer = self.sessions.get_mut(&session)?;
         let mut bytes = Vec::new();
         for channel in channels {

@@ -26,12 +26,16 @@ pub(super) fn update(
     };
     let id = &*String::from_utf8_lossy(id);
     let text = String::from_utf8_lossy(store.get(key)?.unwrap_or_default()).into_owned();
+
     // Drop expired entries. A newcomer goes behind the first in line and those who have waited longer.
-    let (mut queue, mut place, mut insert_at) = (Vec::new(), None, 0);
+    let mut queue = Vec::new();
+    let mut place = None;
+    let mut insert_at = 0;
     let mut since = None;
     for entry @ (other, arrived, renewed) in text.split(' ').filter_map(parse) {
         if other == id {
-            (place, since) = (Some(queue.len()), Some(arrived));
+            place = Some(queue.len());
+            since = Some(arrived);
         } else if now.abs_diff(renewed) < lease {
             queue.push(entry);
             if queue.len() == 1
@@ -41,6 +45,7 @@ pub(super) fn update(
             }
         }
     }
+
     // Without `waited`, the caller leaves, and the reply is the number of waiters that remain.
     let place = waited.map_or(queue.len(), |_| place.unwrap_or(insert_at));
     if let Some(waited) = waited {
@@ -50,6 +55,7 @@ pub(super) fn update(
         );
     }
     queue.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
+
     let Some((first, ..)) = queue.first() else {
         store.delete(key);
         return Ok(Value::Int(0));
@@ -62,13 +68,15 @@ pub(super) fn update(
         entries.collect::<Vec<_>>().join(" ").as_bytes(),
         Some(lease),
     );
+
+    // Wake a new first in line. The caller adds the channel's prefix to what is published.
     let turn_prefix = turn_prefix
         .strip_prefix(&*channel(b""))
         .unwrap_or(turn_prefix);
-    // Wake a new first in line.
     if *first != id && text.split(':').next() != Some(first) {
         published.push(([turn_prefix, first.as_bytes()].concat(), id.into()));
     }
+
     // Wake those behind it that can share the lock, which the length of their ID shows.
     let room = number(5).and_then(|room| usize::try_from(room).ok());
     let same_kind = queue
@@ -77,6 +85,7 @@ pub(super) fn update(
     for (other, ..) in same_kind.take(room.unwrap_or(0)).skip(1) {
         published.push(([turn_prefix, other.as_bytes()].concat(), ROOM.into()));
     }
+
     Ok(Value::Int(i64::try_from(place).unwrap_or(i64::MAX)))
 }
 

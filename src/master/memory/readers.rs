@@ -14,15 +14,18 @@ pub(super) fn change(
     mut publish: impl FnMut(&[u8]),
 ) -> Answer {
     // The list of waiting writers, and the key to publish for, are both optional.
-    let ([key, writers @ ..], [token, _, operation, _, wakes @ ..]) = (call.keys, call.args) else {
+    let ([key, writers @ ..], [token, _, operation, _, keys_to_wake @ ..]) = (call.keys, call.args)
+    else {
         return Err(ErrorReply::new("ERR too few arguments"));
     };
+
     let (denied, missing) = match operation.as_slice() {
         b"join" => (Value::Nil, Value::Nil),
         b"extend" => (Value::Int(0), Value::Int(-1)),
         _ => (Value::Int(0), Value::Int(0)),
     };
-    let token = &*String::from_utf8_lossy(token);
+
+    // An exclusive holder denies the request, and so does a waiting writer.
     let is_list = |key: &Vec<u8>| {
         store
             .get(key)
@@ -37,9 +40,11 @@ pub(super) fn change(
     let Some(mut readers) = readers.filter(|_| !writers.iter().any(is_list)) else {
         return Ok(denied);
     };
+
     readers.expire(now);
     let was_full = readers.is_full();
     let until = now.plus(Duration::from_millis(call.ttl_ms()?));
+    let token = &*String::from_utf8_lossy(token);
     let changed = match operation.as_slice() {
         b"join" => readers.join(token, until),
         b"extend" => readers.extend(&token, until),
@@ -48,8 +53,11 @@ pub(super) fn change(
     if !changed {
         return Ok(missing);
     }
+
     let count = i64::try_from(readers.tokens().len()).unwrap_or(i64::MAX);
-    let (value, expiry) = (readers.to_string(), readers.expiry());
+    let value = readers.to_string();
+    let expiry = readers.expiry();
+    // The key expires with its last reader.
     match expiry {
         Some(expiry) => store.set(
             key,
@@ -58,8 +66,10 @@ pub(super) fn change(
         ),
         None => drop(store.delete(key)),
     }
+
+    // Waiters are woken when there is room again: for a reader, or for a writer.
     if was_full || expiry.is_none() {
-        wakes.iter().for_each(|key| publish(key));
+        keys_to_wake.iter().for_each(|key| publish(key));
     }
     Ok(Value::Int(if operation == b"join" { -count } else { 1 }))
 }

@@ -153,7 +153,8 @@ fn recreate_all(store: &mut Store, call: &Call<'_>) -> Answer {
 }
 
 fn delete_all(store: &mut Store, call: &Call<'_>, mut on_delete: impl FnMut(&[u8])) -> Answer {
-    let (mut deleted, mut refused) = (0, None);
+    let mut deleted = 0;
+    let mut refused = None;
     for key in call.keys {
         match store.get(key) {
             Ok(value) if value == Some(call.token()) => {
@@ -191,17 +192,19 @@ fn extend(store: &mut Store, call: &Call<'_>) -> Answer {
 }
 
 fn sync_holder(store: &mut Store, call: &Call<'_>, mut on_change: impl FnMut(&[u8])) -> Answer {
-    let own = [call.token(), b" "].concat();
+    let token_prefix = [call.token(), b" "].concat();
     let mut reply = Value::Int(1);
     for (key, record) in call.key_pairs() {
         let recorded = store
             .get(record)?
-            .and_then(|text| text.strip_prefix(&*own))
+            .and_then(|text| text.strip_prefix(&*token_prefix))
             .map(<[u8]>::to_vec);
         let held = store.get(key)? == Some(call.token());
         let ttl = u64::try_from(store.ms_left(key))
             .ok()
             .filter(|ttl| held && *ttl > 0);
+
+        // The record lives as long as the lock, and is created only from a given text.
         match (recorded, ttl, call.args.get(1)) {
             (Some(rest), Some(ttl), given) => {
                 store.expire_in(record, ttl);
@@ -214,7 +217,7 @@ fn sync_holder(store: &mut Store, call: &Call<'_>, mut on_change: impl FnMut(&[u
                 on_change(key);
             }
             (None, Some(_), Some(rest)) => {
-                store.set(record, &[&own[..], rest].concat(), ttl);
+                store.set(record, &[&token_prefix[..], rest].concat(), ttl);
                 on_change(key);
             }
             (None, ..) => {}
@@ -236,25 +239,29 @@ fn acquire_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
     if let Some(index) = call.key_pairs().position(taken) {
         return Ok(one_based(index));
     }
-    let mut all = Vec::new();
+
+    // All counters are checked before the first write.
+    let mut resources = Vec::new();
     for (_, counter) in call.key_pairs() {
         let current = store.number(counter)?.unwrap_or_default();
         let counter = fence(current);
         if counter.is_none() && current != 0 {
             return Err(counter_overflow());
         }
-        all.push(Stored {
+        resources.push(Stored {
             holder: None,
             counter,
         });
     }
+
     let token = call.token().to_vec();
-    let numbers = Stored::grant(&mut all, &token).ok_or_else(counter_overflow)?;
+    let numbers = Stored::grant(&mut resources, &token).ok_or_else(counter_overflow)?;
     let ttl = call.ttl_ms()?;
     for ((key, counter), number) in call.key_pairs().zip(&numbers) {
         store.set(key, &token, Some(ttl));
         set_counter(store, counter, *number);
     }
+
     let number = |fence: &Fence| Value::Int(i64::try_from(fence.number()).unwrap_or(i64::MAX));
     Ok(Value::Array(numbers.iter().map(number).collect()))
 }
@@ -280,6 +287,7 @@ fn swap(store: &mut Store, call: &Call<'_>) -> Answer {
     if let Some((last, expected)) = call.keys.last().zip(call.args.get(call.keys.len() + 1)) {
         matches &= store.get(last)?.unwrap_or_default() == expected;
     }
+
     let mut reply = vec![Value::Int(i64::from(matches))];
     for (index, key) in call.keys.iter().enumerate() {
         if matches && let Some(value) = call.args.get(index + 1) {

@@ -22,6 +22,7 @@ pub(super) async fn serve(
         id,
         recovered,
     };
+
     let (reader, mut writer) = tokio::io::split(stream);
     // Replies are buffered without limit, so that a long pipeline cannot deadlock.
     let writing = async {
@@ -31,6 +32,7 @@ pub(super) async fn serve(
             }
         }
     };
+
     tokio::select! {
         biased;
         () = session.read(reader) => {}
