@@ -225,12 +225,14 @@ impl Fault {
 
     pub(crate) fn from_redis(error: redis::RedisError) -> Self {
         let kind = kind_of(&error);
+
         let detail = error.detail().map(|detail| match error.code() {
             Some(code) => format!("{code} {detail}"),
             None => detail.to_owned(),
         });
         // An error has one line per master.
         let detail = one_line(&detail.unwrap_or_else(|| error.to_string()));
+
         let detail = match kind {
             FaultKind::WrongPlace => format!("{}: {detail}", explain_wrong_place(&detail)),
             // Its first sentence is followed by a page of advice.
@@ -243,6 +245,7 @@ impl Fault {
                 None => without_verifier_prefix(&detail),
             },
         };
+
         Self {
             kind,
             cause: None,
@@ -262,6 +265,8 @@ impl Fault {
         if let Some(text) = masked {
             self.detail = Some(text.into());
         }
+
+        // The underlying error cannot be edited, so it is dropped if it has the secret.
         let repeated = |source: &Arc<redis::RedisError>| {
             let text = one_line(&format!("{source} {source:?}"));
             without_secret(&text, &secret).is_some()

@@ -56,7 +56,8 @@ impl Holder {
         let unix_time = now
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
-        let (since, pid) = (unix_time.as_millis(), std::process::id());
+        let since = unix_time.as_millis();
+        let pid = std::process::id();
         let fence = fence.map_or(0, Fence::number);
         format!("{since} {pid} {fence} {} {label}", host_name())
     }

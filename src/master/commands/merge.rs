@@ -34,7 +34,11 @@ pub(crate) fn merge(commands: impl Iterator<Item = Cmd>) -> impl Iterator<Item =
         if !commands.peek().is_some_and(|next| can_merge(&last, next)) {
             return Some((last, 1));
         }
-        let (mut batch, mut lists) = (Batch::new(&last), 1);
+
+        // The words of a call are EVAL, the script, the number of keys, and then its first key. For
+        // readers that is the list, so each change of it counts as another list.
+        let mut batch = Batch::new(&last);
+        let mut lists = 1;
         let has_readers = words(&last).nth(1) == Some(Script::Readers.text().as_bytes());
         while lists < MAX_READER_LISTS
             && let Some(next) = commands.next_if(|next| can_merge(&last, next))

@@ -45,32 +45,35 @@ pub(crate) fn joined(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acqui
 
 /// Parses the reply to a fenced acquisition.
 pub(crate) fn counted(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acquired, Fault> {
-    let number = |counter: &Value| match counter {
+    let fence = |counter: &Value| match counter {
         Value::Int(number) => u64::try_from(*number).ok().and_then(Fence::new),
         _ => None,
     };
     let refused = |fault: &Fault| fault.clone().of_counters();
     let answer = answer.as_ref().map_err(refused)?;
-    let read = match (answer, keys) {
+
+    // The script for one key returns its counter or nil. That for a set returns all counters, or
+    // the index of a key that is held.
+    let acquired = match (answer, keys) {
         (Value::Nil, Keys::One(_)) => Some(Acquired::Denied { place: 0 }),
         (counter @ Value::Int(_), Keys::One(_)) => {
-            let number = number(counter).ok_or_else(counter_overflow)?;
-            Some(Acquired::Counted(vec![number]))
+            let token = fence(counter).ok_or_else(counter_overflow)?;
+            Some(Acquired::Counted(vec![token]))
         }
         (Value::Array(counters), Keys::Set(keys)) if counters.len() == keys.len() => {
-            let numbers: Option<Vec<Fence>> = counters.iter().map(number).collect();
-            numbers.map(Acquired::Counted)
+            let tokens: Option<Vec<Fence>> = counters.iter().map(fence).collect();
+            tokens.map(Acquired::Counted)
         }
         (Value::Int(place), Keys::Set(keys)) => {
             let place = usize::try_from(*place)
                 .ok()
-                .and_then(|at| at.checked_sub(1));
+                .and_then(|one_based| one_based.checked_sub(1));
             let known = place.filter(|place| *place < keys.len());
             known.map(|place| Acquired::Denied { place })
         }
         _ => None,
     };
-    read.ok_or_else(|| unexpected("a fenced acquisition", answer))
+    acquired.ok_or_else(|| unexpected("a fenced acquisition", answer))
 }
 
 /// Parses the reply to [`raise`](crate::master::raise) or [`spread`](crate::master::spread).

@@ -47,17 +47,19 @@ impl Page {
             cursor,
             ..Self::default()
         };
-        let (counters, notes) = (counter_of(&[]), note_of(prefix));
+
+        let counter_prefix = counter_of(&[]);
+        let note_prefix = note_of(prefix);
         for key in keys {
             // Under a narrow ACL, these records are stored under keys that look like notes.
             let is_record = [REPAIR_KEY, LINEAGE_KEY, CAUSE_KEY, WITNESS_KEY]
                 .iter()
                 .any(|name| key.ends_with(name.as_bytes()));
-            match key.strip_prefix(&*counters) {
+            match key.strip_prefix(&*counter_prefix) {
                 Some(lock) if lock.starts_with(prefix) && !lock.starts_with(RESERVED_PREFIX) => {
                     page.locks.push(lock.into())
                 }
-                Some(_) if key.starts_with(&notes) && !is_record => page.notes.push(key),
+                Some(_) if key.starts_with(&note_prefix) && !is_record => page.notes.push(key),
                 None if key.starts_with(b"quorumlock:floor:") => page.has_floors = true,
                 _ => {}
             }

@@ -269,6 +269,7 @@ fn settings(info: ConnectionInfo) -> ConnectionInfo {
     if tcp.user_timeout().is_none() {
         tcp = tcp.set_user_timeout(USER_TIMEOUT);
     }
+
     // With RESP3, redis-rs reports a disconnect at once, even on an idle connection.
     let mut redis = info
         .redis_settings()
@@ -278,6 +279,7 @@ fn settings(info: ConnectionInfo) -> ConnectionInfo {
     if redis.lib_name().is_none() {
         redis = redis.set_skip_set_lib_name();
     }
+
     info.set_tcp_settings(tcp).set_redis_settings(redis)
 }
 

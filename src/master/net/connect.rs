@@ -31,7 +31,10 @@ impl Identity {
     /// Why a server with this identity may not vote, if so.
     fn objection(&self, endpoint: &Endpoint) -> Option<Fault> {
         if let Some(upstream) = &self.replica_of {
-            let detail = match endpoint.server().and_then(|it| it.announcer.as_ref()) {
+            let detail = match endpoint
+                .server()
+                .and_then(|server| server.announcer.as_ref())
+            {
                 None => format!("of {upstream}"),
                 Some(Announcer::ClusterNode(_)) => format!("it follows {upstream}"),
                 Some(Announcer::Sentinel(_)) => format!(
@@ -81,10 +84,10 @@ pub(crate) async fn connect(
         let on_end = on_end.clone();
         async move {
             let mut connection = open(&endpoint, timeout, on_end).await?;
-            let (mut naming, name) = (
-                connection.clone(),
-                crate::master::commands::holder::set_client_name(),
-            );
+
+            // These requests are independent, so they share their round trips.
+            let mut naming = connection.clone();
+            let name = crate::master::commands::holder::set_client_name();
             let floors = may_use_floors(connection.clone(), group);
             let lists_links = group.may_list_links(connection.clone());
             let (named, identity, floors, lists_links) = futures_util::future::join4(
@@ -96,15 +99,20 @@ pub(crate) async fn connect(
             .await;
             named?;
             let identity = identity?;
+
             if run_id.is_some() && run_id != identity.run_id.as_deref() {
                 let detail = "another process has its address now";
                 return Err(Fault::with_detail(FaultKind::Redirected, detail));
             }
+
+            // A server that may not vote is returned with the objection, which no later check may
+            // replace with a fault of its own.
             let objection = identity.objection(&endpoint);
             if objection.is_none() {
                 group.check_cluster(&mut connection).await?;
                 check_confirmation(&mut connection, group).await?;
             }
+
             let delete_command =
                 probe_delete_command(&mut connection, &identity, &group.marker_key()).await;
             Ok(Connected {
@@ -176,6 +184,7 @@ async fn identify(
     let server = info_section(connection, b"server").await?;
     check_mode(endpoint, group, connection, &server).await?;
     let replication = info_section(connection, b"replication").await?;
+
     let mut identity = Identity {
         run_id: field(&server, "run_id"),
         ..Identity::default()
@@ -184,6 +193,8 @@ async fn identify(
         let part = |name| field(&replication, name).unwrap_or_else(|| "?".to_owned());
         identity.replica_of = Some(format!("{}:{}", part("master_host"), part("master_port")));
     }
+
+    // Valkey reports a `redis_version` too, so its own field comes first.
     if let Some(version) = field(&server, "valkey_version") {
         identity.version = Some(format!("valkey {version}"));
     } else if let Some(version) = field(&server, "redis_version") {
@@ -223,15 +234,18 @@ async fn probe_delete_command(
     identity: &Identity,
     marker: &[u8],
 ) -> DeleteCommand {
-    let version = identity.version.as_deref().unwrap_or_default();
     // Skip commands that the reported version lacks, to keep the server's error statistics clean.
-    let version_unknown = version.is_empty();
+    let version = identity.version.as_deref().unwrap_or_default();
     let major_minor = version
         .split(' ')
         .nth(1)
         .map(version_number)
         .unwrap_or_default();
-    if (version_unknown || version.starts_with("valkey") && major_minor >= (9, 0))
+    let may_be_at_least = |product: &str, release: (u32, u32)| {
+        version.is_empty() || version.starts_with(product) && major_minor >= release
+    };
+
+    if may_be_at_least("valkey", (9, 0))
         && matches!(
             send(connection, &[b"DELIFEQ", marker, b"-"]).await,
             Ok(Value::Int(0))
@@ -239,7 +253,8 @@ async fn probe_delete_command(
     {
         return DeleteCommand::DelIfEq;
     }
-    if (version_unknown || version.starts_with("redis") && major_minor >= (8, 4))
+
+    if may_be_at_least("redis", (8, 4))
         && matches!(
             send(connection, &[b"DELEX", marker, b"IFEQ", b"-"]).await,
             Ok(Value::Int(0))
@@ -247,6 +262,7 @@ async fn probe_delete_command(
     {
         return DeleteCommand::DelEx;
     }
+
     DeleteCommand::Script
 }
 

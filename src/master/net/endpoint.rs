@@ -179,7 +179,9 @@ impl Endpoint {
 
     /// The same endpoint for a Sentinel, which has no databases and never gets the servers' login.
     pub(super) fn as_sentinel(&self, login: &Credentials) -> Self {
-        let rotated = self.server().and_then(|it| it.sentinel_login.as_deref());
+        let rotated = self
+            .server()
+            .and_then(|server| server.sentinel_login.as_deref());
         let login = rotated.unwrap_or(login);
         let fixed = self.modified(|server| server.credentials = None);
         fixed.without_database().with_credentials(login)
@@ -276,11 +278,15 @@ impl Endpoint {
         let Some(cache) = self.server().and_then(|server| server.credentials.as_ref()) else {
             return attempt(self.clone()).await;
         };
+
         let using = |credentials: &Credentials| self.with_credentials(credentials);
         cache.refresh();
         if let Ok(fresh) = cache.refreshed(PROVIDER_HEAD_START).await {
             return attempt(using(&fresh)).await;
         }
+
+        // The provider is slow or failing. Fresh credentials can help only if the server refuses
+        // the previous login, or presents a certificate that the previous pins do not match.
         let mut untrusted = None;
         if let Some(previous) = cache.latest() {
             match attempt(using(&previous)).await {
@@ -289,6 +295,7 @@ impl Endpoint {
                 outcome => return outcome,
             }
         }
+
         match cache.refreshed(timeout).await {
             Ok(fresh) => attempt(using(&fresh)).await,
             Err(cause) => Err(untrusted
@@ -310,7 +317,8 @@ impl Endpoint {
     ) -> Result<T, Fault> {
         let cache = self.server().and_then(|server| server.credentials.as_ref());
         let mut credentials = cache.and_then(|cache| cache.latest()).unwrap_or_default();
-        let mut unasked = cache;
+        let mut unasked_provider = cache;
+
         loop {
             let sentinel = self.with_credentials(&credentials).as_sentinel(login);
             let fault = match sentinel.log_in(timeout, &handshake).await {
@@ -320,7 +328,9 @@ impl Endpoint {
                 }
                 outcome => return outcome,
             };
-            let Some(cache) = unasked.take() else {
+
+            // Ask the provider once, and try again only if its Sentinel login or pins have changed.
+            let Some(cache) = unasked_provider.take() else {
                 return Err(fault);
             };
             cache.refresh();

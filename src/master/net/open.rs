@@ -31,6 +31,7 @@ pub(crate) async fn open(
     let Some(server) = endpoint.server() else {
         return negotiating.await;
     };
+
     let info = &server.info;
     let opened = if is_tls(info) {
         // A plaintext Redis never answers a TLS handshake.
@@ -46,10 +47,13 @@ pub(crate) async fn open(
     } else {
         negotiating.await
     };
+
     let fault = match opened {
         Ok(connection) => return Ok(connection),
         Err(fault) => fault,
     };
+
+    // These faults have several possible causes, which a further probe may tell apart.
     Err(match fault.kind() {
         FaultKind::ConnectionLost => explain_disconnect(endpoint, server, timeout, fault).await,
         #[cfg(feature = "tls")]
@@ -84,6 +88,7 @@ async fn negotiate(
         }
         Ok::<(), ()>(())
     });
+
     match endpoint.dial(&resp3).await {
         // Fall back to RESP2, where the end of an idle connection is only noticed at the next request.
         // NOAUTH despite a password comes from a Valkey whose HELLO is disabled: a working HELLO
@@ -112,6 +117,7 @@ async fn explain_disconnect(
         Err(again) if again.is_server_answer() => return again,
         _ => return fault,
     }
+
     if closes_on_hello(endpoint, timeout).await {
         return Fault::with_detail(
             FaultKind::WrongPlace,
@@ -119,6 +125,7 @@ async fn explain_disconnect(
              servers behind it instead",
         );
     }
+
     wrong_scheme(server).await.unwrap_or_else(|| {
         fault.explained(if is_tls(&server.info) {
             "during the handshake; the server may require a client certificate, or have reached maxclients"
@@ -156,10 +163,12 @@ async fn wrong_scheme(server: &Server) -> Option<Fault> {
 /// Whether the peer closes working connections on `HELLO`, and leaves an older one open. A link that
 /// breaks would end that one too.
 async fn closes_on_hello(endpoint: &Endpoint, timeout: Duration) -> bool {
-    let (minimal, config) = (endpoint.with_resp2(), config(timeout));
+    let minimal = endpoint.with_resp2();
+    let config = config(timeout);
     let Ok(mut control) = minimal.dial(&config).await else {
         return false;
     };
+
     for _ in 0..2 {
         let Ok(mut probe) = minimal.dial(&config).await else {
             return false;
@@ -172,6 +181,7 @@ async fn closes_on_hello(endpoint: &Endpoint, timeout: Duration) -> bool {
             return false;
         }
     }
+
     answers_ping(&mut control).await
 }
 

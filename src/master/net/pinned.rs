@@ -36,7 +36,8 @@ impl Pins {
     }
 
     async fn handshake(&self, info: &ConnectionInfo) -> io::Result<TlsStream<TcpStream>> {
-        let (identity, versions) = (self.identity.as_ref(), rustls::DEFAULT_VERSIONS);
+        let identity = self.identity.as_ref();
+        let versions = rustls::DEFAULT_VERSIONS;
         let config = verifier::client_config(&self.fingerprints, None, identity, versions);
         handshake(info, config.map_err(io::Error::other)?).await
     }
@@ -70,10 +71,14 @@ pub(super) async fn incompatibility(info: &ConnectionInfo) -> Option<Fault> {
     if !probe(info, &[]).await?.contains("alert: HandshakeFailure") {
         return None;
     }
+
+    // A server that presents its certificate once a rare signature scheme is offered has a key of
+    // that type.
     let is_presented = async |(key, schemes): (&'static str, &'static [u16])| {
         verifier::presented(&probe(info, schemes).await?).map(|_| key)
     };
     let keys = futures_util::future::join_all(RARE_KEYS.map(is_presented)).await;
+
     Some(match keys.into_iter().flatten().next() {
         Some(key) => Fault::with_detail(
             FaultKind::Untrusted,

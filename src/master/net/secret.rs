@@ -11,6 +11,7 @@ pub(crate) fn without_secret(text: &str, secret: &str) -> Option<String> {
     if secret.is_empty() {
         return None;
     }
+
     let mut redacted = text.replace(secret, MASK);
     let prefix: String = secret.chars().take(MIN_PREFIX).collect();
     // The search only moves forward: a secret may itself look like the mask.
@@ -26,6 +27,7 @@ pub(crate) fn without_secret(text: &str, secret: &str) -> Option<String> {
             from = at + prefix.chars().next().map_or(1, char::len_utf8);
         }
     }
+
     (redacted != text).then_some(redacted)
 }
 

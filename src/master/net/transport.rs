@@ -114,6 +114,7 @@ pub(super) async fn connect_tcp(info: &ConnectionInfo) -> io::Result<(TcpStream,
     else {
         return Err(io::ErrorKind::Unsupported.into());
     };
+
     let addresses = lookup_host((&**host, *port)).await?;
     let attempts: Vec<_> = addresses
         .map(|to| Box::pin(TcpStream::connect(to)))
@@ -122,7 +123,9 @@ pub(super) async fn connect_tcp(info: &ConnectionInfo) -> io::Result<(TcpStream,
         return Err(io::Error::other("the host has no address"));
     }
     let (stream, _) = futures_util::future::select_ok(attempts).await?;
-    let (socket, settings) = (SockRef::from(&stream), info.tcp_settings());
+
+    let socket = SockRef::from(&stream);
+    let settings = info.tcp_settings();
     if let Some(keepalive) = settings.keepalive() {
         socket.set_tcp_keepalive(keepalive)?;
     }

@@ -109,36 +109,35 @@ impl ServerReport {
             Err(fault) if fault.is_unsupported() => Ok(String::new()),
             result => result,
         };
-        let (server, replication, time) = (section(0)?, optional(1)?, reply(2)?);
-        let run_id = field(&server, "run_id").and_then(|id| id.parse().ok());
+
+        let server = section(0)?;
+        let replication = optional(1)?;
+        let time = reply(2)?;
+        let stats = optional(4)?;
+        let commands = optional(5)?;
+
+        let run_id = field(&server, "run_id")
+            .and_then(|id| id.parse().ok())
+            .ok_or_else(|| Fault::with_detail(FaultKind::NoPermission, "INFO reports no run_id"))?;
+        let time = server_time(&time).ok_or_else(|| parse::unexpected("TIME", &time))?;
+        let keyspace = optional(3)?;
+
         let offset = field(&replication, "second_repl_offset");
         let has_lineage = offset.as_ref().is_some_and(|offset| offset != "-1");
+
         // The uptime is a difference of whole seconds, so it can be one too high. It proves nothing
         // about a server that does not say whether it was promoted, or has forgotten it.
-        let (stats, commands) = (optional(4)?, optional(5)?);
         let uptime = offset
             .filter(|_| !was_called(&commands, "replicaof") && !was_called(&commands, "slaveof"))
             .and(number(&server, "uptime_in_seconds"))
             .unwrap_or(0)
             .saturating_sub(1);
-        let time = server_time(&time).ok_or_else(|| parse::unexpected("TIME", &time));
-        let any_called = |names: &[&str]| names.iter().any(|name| was_called(&commands, name));
-        let mode = server_mode(&server);
-        let age = number(&server, "uptime_in_seconds").map(Duration::from_secs);
+
         Ok(Self {
-            history: History {
-                started: (time.as_ref().ok().zip(age)).map(|(time, age)| time.minus(age)),
-                previous_id: field(&replication, "master_replid2"),
-                is_cluster_node: mode.as_deref() == Some("cluster"),
-                migrated: any_called(&["restore-asking", "cluster|syncslots"]),
-                flushes: calls(&commands, &["flushall", "flushdb", "swapdb"]),
-                evictions: number(&stats, "evicted_keys").unwrap_or(0),
-            },
+            history: History::parse(&server, &replication, &stats, &commands, time),
             facts: ServerFacts {
-                run_id: run_id.ok_or_else(|| {
-                    Fault::with_detail(FaultKind::NoPermission, "INFO reports no run_id")
-                })?,
-                time: time?,
+                run_id,
+                time,
                 uptime: Duration::from_secs(uptime),
                 promoted: has_lineage && !never_replicated(&stats, &commands),
             },
@@ -151,10 +150,34 @@ impl ServerReport {
                 &stats,
                 counts_late(&server, &stats, &commands),
             ),
-            has_expiring_keys: optional(3)?
+            has_expiring_keys: keyspace
                 .lines()
                 .any(|line| line.contains("expires=") && !line.contains("expires=0")),
         })
+    }
+}
+
+impl History {
+    /// Reads four sections of `INFO`, of a server whose clock shows `now`.
+    fn parse(
+        server: &str,
+        replication: &str,
+        stats: &str,
+        commands: &str,
+        now: ServerTime,
+    ) -> Self {
+        let age = number(server, "uptime_in_seconds").map(Duration::from_secs);
+        let migration_commands = ["restore-asking", "cluster|syncslots"];
+        Self {
+            started: age.map(|age| now.minus(age)),
+            previous_id: field(replication, "master_replid2"),
+            is_cluster_node: server_mode(server).as_deref() == Some("cluster"),
+            migrated: migration_commands
+                .iter()
+                .any(|name| was_called(commands, name)),
+            flushes: calls(commands, &["flushall", "flushdb", "swapdb"]),
+            evictions: number(stats, "evicted_keys").unwrap_or(0),
+        }
     }
 }
 

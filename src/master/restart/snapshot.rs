@@ -53,9 +53,11 @@ impl Snapshot {
         let mut seen = Observation::new(self.report.facts, Marker::parse(&self.stored[0]).ok());
         seen.never_deleted = self.report.never_deleted;
         seen.has_expiring_keys = self.report.has_expiring_keys;
+
         let may_be_replaced = self.may_be_replaced;
         seen.lineage_changed =
             may_be_replaced || self.keys.len() > 1 && self.stored[1] != self.replication_id();
+
         // With `replicas=0`, a server that shows no replication is like any single server.
         let is_plain = self.keys.len() == 1 && !self.report.replicated;
         // `replicas` is new in the URL. Old links would end that quarantine before the operator
@@ -100,10 +102,12 @@ impl Snapshot {
 
     /// The snapshot as it would be after recording the count and any new link.
     pub(crate) fn with_records(&self) -> Self {
-        let (mut new, replication) = (self.clone(), &self.report.replication);
+        let mut new = self.clone();
+        let replication = &self.report.replication;
         if let Some(count) = replication.full_syncs.filter(|_| self.keys.len() > 2) {
             new.stored[2] = links::syncs_record(count);
         }
+
         let recorded = self.recorded_links().unwrap_or_default();
         if let Some(ids) = replication.links.as_ref().filter(|_| self.keys.len() > 3)
             && ids.iter().any(|id| !recorded.contains(id))
@@ -148,7 +152,8 @@ impl Snapshot {
     }
 
     pub(crate) fn process(&self) -> Process {
-        let (report, id) = (&self.report, self.report.replication_id.as_deref());
+        let report = &self.report;
+        let id = self.report.replication_id.as_deref();
         Process::new(report.facts.run_id, id.filter(|_| report.has_lineage))
     }
 
