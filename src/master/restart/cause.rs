@@ -92,7 +92,9 @@ impl QuarantineCause {
     /// Why the marker in `old` does not admit its server. `remembered` is the latest membership that
     /// this client has seen there.
     pub(crate) fn of(old: &Snapshot, remembered: Option<Marker>, quarantine: Duration) -> Self {
-        let (report, history) = (&old.report, &old.report.history);
+        let report = &old.report;
+        let history = &old.report.history;
+
         let stored = old.observation().marker;
         let stored = stored.filter(|marker| marker.state == MarkerState::Member);
         let mut members = stored.iter().chain(&remembered);
@@ -102,6 +104,8 @@ impl QuarantineCause {
         if let Some(marker) = stored.filter(|_| old.observation().lineage_changed) {
             return Self::of_another_lineage(old, marker);
         }
+
+        // No marker shows another process or lineage, so only the statistics can name a cause.
         let is_young = |started: ServerTime| report.facts.time < started.plus(quarantine);
         match (history.flushes > 0, history.evictions > 0) {
             (true, true) => Self::FlushOrEviction,
@@ -139,8 +143,10 @@ impl QuarantineCause {
     }
 
     fn of_another_process(old: &Snapshot) -> Self {
-        let (promoted, history) = (old.report.facts.promoted, &old.report.history);
+        let promoted = old.report.facts.promoted;
+        let history = &old.report.history;
         let previous_id = history.previous_id.as_deref().map(str::as_bytes);
+
         match (history.is_cluster_node, promoted) {
             (false, true) => Self::Failover,
             (false, false) => Self::Restart,
