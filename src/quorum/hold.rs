@@ -91,11 +91,13 @@ impl Hold {
         if self.lost.is_some() || self.ended {
             return;
         }
+
         if now >= self.lose_at() {
             // The holder may already have seen the loss, which is final.
             self.lost = Some(self.expiry_reason(now));
             return;
         }
+
         match outcome {
             ExtendOutcome::Extended { valid_until } => {
                 self.valid_until = self.valid_until.max(valid_until);
@@ -175,6 +177,7 @@ impl Hold {
         if self.ended {
             return HoldAction::Over;
         }
+
         if self.lost.is_none() && now >= self.lose_at() {
             self.lost = Some(self.expiry_reason(now));
         }
@@ -185,12 +188,16 @@ impl Hold {
             self.loss_reported = true;
             return HoldAction::Lose(reason);
         }
+
+        // Every wait ends by `lose_at`, so that a loss is reported in time (invariant 3).
         match self.extend_at {
             Some(due) if self.in_flight == 0 => {
+                // After the maximum hold time the watchdog stops, but the validity is not cut short.
                 if self.max_hold_at.is_some_and(|end| now >= end) {
                     self.extend_at = None;
                     return HoldAction::WaitUntil(self.lose_at());
                 }
+
                 if now >= due {
                     return HoldAction::Extend;
                 }

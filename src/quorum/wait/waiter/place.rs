@@ -75,17 +75,21 @@ pub(crate) struct QueueMasters {
 impl QueueMasters {
     /// `latencies` has the [shortest](Latency::shortest) round trip to each master.
     pub(crate) fn choose(key: &[u8], usable: Members, latencies: &[Duration]) -> Option<Self> {
-        let (masters, quorum) = (latencies.len(), quorum_of(latencies.len()));
+        let masters = latencies.len();
+        let quorum = quorum_of(masters);
         let home = probe_master(key, usable, masters)?;
         let order = (home..masters)
             .chain(0..home)
             .filter(|master| usable.contains(*master));
+
         // At most `masters - quorum` are slow, so one of this many is not.
         let candidates = || order.clone().take(masters + 1 - quorum);
         let slow = slow_masters(usable, latencies);
         let followed = candidates()
             .find(|master| !slow.contains(*master))
             .unwrap_or(home);
+
+        // A distant handle cannot tell which master the others follow (invariant 2).
         let all = match quorum_round(usable, latencies) > NEAR {
             true => candidates().collect(),
             false => Members::from_iter([home, followed]),
