@@ -76,7 +76,8 @@ pub(crate) fn read(key: &[u8]) -> [Cmd; 2] {
 
 /// Consumes the replies to [`read`].
 pub(crate) fn parse(replies: &mut impl Iterator<Item = Value>) -> Entry {
-    let (value, ttl) = (replies.next(), replies.next());
+    let value = replies.next();
+    let ttl = replies.next();
     let value = match into_result(value)? {
         Value::Nil => return Ok(None),
         Value::BulkString(bytes) => bytes,
@@ -128,7 +129,8 @@ pub(crate) fn parse_removal(
         Some(Value::BulkString(bytes)) => Some(bytes),
         _ => None,
     };
-    let (record, token) = (text(), text());
+    let record = text();
+    let token = text();
     let holder = record.and_then(|record| Holder::parse(&record, token.as_ref()?));
     match into_result(replies.next())? {
         Value::Int(deleted) => Ok((deleted != 0, token.map(|token| (token, holder)))),

@@ -103,7 +103,8 @@ impl Primitive for Single {
         server: DeleteCommand,
         out: &mut Vec<Cmd>,
     ) {
-        let (key, token) = (keys.first(), token.as_str());
+        let key = keys.first();
+        let token = token.as_str();
         let mut cmd = match (server, notify) {
             (DeleteCommand::DelIfEq, _) => ask(&[b"DELIFEQ", key]),
             (DeleteCommand::DelEx, _) => ask(&[b"DELEX", key, b"IFEQ"]),

@@ -197,7 +197,8 @@ fn hello() -> Value {
 }
 
 fn info(section: &[u8], server: &ServerFacts, store: &Store) -> String {
-    let (run_id, uptime) = (server.run_id, server.uptime.as_secs());
+    let run_id = server.run_id;
+    let uptime = server.uptime.as_secs();
     let server = format!(
         "# Server\r\nvalkey_version:9.0.0\r\nrun_id:{run_id}\r\nuptime_in_seconds:{uptime}\r\n"
     );

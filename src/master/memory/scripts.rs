@@ -97,7 +97,8 @@ pub(super) fn run_batch(
     let count = number_of(batch.args.last().map(Vec::as_slice).unwrap_or_default())?;
     let count = usize::try_from(count).unwrap_or(0);
     let result = |index: usize| {
-        let (keys, args) = (batch.keys.len() / count, (batch.args.len() - 1) / count);
+        let keys = batch.keys.len() / count;
+        let args = (batch.args.len() - 1) / count;
         let call = Call {
             keys: &batch.keys[index * keys..][..keys],
             args: &batch.args[index * args..][..args],

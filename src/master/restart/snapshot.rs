@@ -125,7 +125,8 @@ impl Snapshot {
     /// A check that nothing has changed since this reading, and the recorded links.
     pub(crate) fn expectations(&self) -> Option<(MarkerCheck, Option<Vec<u64>>)> {
         let marker = self.observation().marker?;
-        let (stage, since) = (marker.state.as_str(), marker.since.as_millis());
+        let stage = marker.state.as_str();
+        let since = marker.since.as_millis();
         let check = MarkerCheck {
             key: self.keys[0].clone(),
             text: format!("{stage} {} {since} ", marker.run_id),

@@ -184,8 +184,10 @@ impl Marker {
 
 impl fmt::Display for Marker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (state, run_id) = (self.state.as_str(), self.run_id);
-        let (since, ttl) = (self.since.as_millis(), self.longest_ttl.as_millis());
+        let state = self.state.as_str();
+        let run_id = self.run_id;
+        let since = self.since.as_millis();
+        let ttl = self.longest_ttl.as_millis();
         write!(f, "{state} {run_id} {since} {ttl}")
     }
 }
