@@ -89,10 +89,11 @@ def examine(
             break
 
         old, new = run_both(case)
+        repeated = {str(difference) for difference in between(case, old, new)}
         for difference in doubtful:
             # A step whose result is unknown this time refutes nothing.
-            step = difference.step
-            if step in old and step in new and old[step].value == new[step].value:
+            is_known = difference.step in old and difference.step in new
+            if is_known and str(difference) not in repeated:
                 findings.unintended.remove(difference)
                 findings.unstable.append(difference)
 

@@ -9,6 +9,7 @@ import contextlib
 import functools
 import itertools
 import json
+import re
 import time
 from collections.abc import Callable
 from typing import NamedTuple
@@ -197,11 +198,15 @@ class _Story:
 
     def _operate(self) -> None:
         repair = self._operator.call("masters", "repair")
-        if repair.result == "exit 0" and "waiting" in repair.text:
+        has_succeeded = repair.result == "exit 0"
+
+        # It has no single try, but announces its wait. The last milliseconds of one do not count.
+        if has_succeeded and re.search(r"\d ?s .*quarantine", repair.text):
             repair.result += ", after a quarantine"
         self._record("operator: masters repair", repair)
 
-        if len(self._deployment.masters) > 1:
+        # Without a repair, any master may have missed the last token, since a quorum is enough.
+        if has_succeeded and len(self._deployment.masters) > 1:
             agree = self._deployment.counters_agree("fenced")
             self.observations["operator: counters"] = Observation("agree" if agree else "differ")
 
