@@ -25,9 +25,13 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A lost counter is trusted.
     ("Fences", "counters.intact.remove(master)", "()"),
     // An explicit repair does not copy the highest counters.
-    ("Fences", "all.len() == 1", "true"),
+    (
+        "Fences",
+        "all.len() == 1 || !repaired.iter().all(Answer::is_granted)",
+        "true",
+    ),
     // A finished period is not recorded.
-    ("Periods", "self.complete_period(period).await", "Ok(())"),
+    ("Periods", "result.is_ok()", "false"),
     // A cancelled attempt is not rolled back.
     ("Cleanup", "self.core.send(Request::RollBack(claim))", "()"),
     // A delete that was in flight is not repeated on the next socket.
@@ -79,7 +83,7 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A failover and back goes unnoticed on an open connection.
     ("Holders", "request.is_denied(&result)", "true"),
     // A group that has restarted empty is taken for a new deployment.
-    ("Fences", "!it.may_be_new", "seen.server.promoted"),
+    ("Fences", "!group.may_be_new", "seen.server.promoted"),
     // A primary that regains its majority is not quarantined.
     ("Holders", "usize::from(replicas / 2)", "0"),
     // A replica that has left counts as one that stayed.

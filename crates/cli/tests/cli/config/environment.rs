@@ -57,14 +57,16 @@ fn check_outcome(case: &Value, said: &Said, server: &Server) {
 
 /// Returns a command that runs the calling test again. That run gets `None`.
 fn rerun() -> Option<impl Fn() -> Command> {
-    let test = std::thread::current().name().unwrap().to_owned();
-    std::env::var_os(CHILD).is_none().then_some(move || {
-        let mut command = program(std::env::current_exe().unwrap().to_str().unwrap());
-        command
-            .args(["--nocapture", "--exact", &test])
-            .env(CHILD, "1");
-        command
-    })
+    std::env::var_os(CHILD).is_none().then_some(this_test)
+}
+
+fn this_test() -> Command {
+    let thread = std::thread::current();
+    let mut command = program(std::env::current_exe().unwrap().to_str().unwrap());
+    command
+        .args(["--nocapture", "--exact", thread.name().unwrap()])
+        .env(CHILD, "1");
+    command
 }
 
 #[test]
