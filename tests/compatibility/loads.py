@@ -9,10 +9,7 @@ Run it with target/python/venv/bin/python, which `crates/python/dev setup` creat
 
 import argparse
 import contextlib
-import json
 import queue
-import shutil
-import subprocess
 import sys
 import tempfile
 from collections import defaultdict
@@ -20,16 +17,14 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
+from comparison.versions import ROOT, WORKING_TREE, build, releases
 from load_list import LOADS, Load
 from load_run import Result, Server
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
 sys.path.append(str(ROOT / "examples/celery"))
 
-import servers  # noqa: E402
+import servers
 
-WORKING_TREE = "."
 FAILURES: dict[str, Callable[[Result], object]] = {
     "jobs fail": lambda result: result.failures,
     "the application is refused": lambda result: result.refusals,
@@ -37,33 +32,6 @@ FAILURES: dict[str, Callable[[Result], object]] = {
 
 # By load and version, one result for each repetition; none if the version cannot run the load.
 Results = dict[tuple[Load, str], list[Result]]
-
-
-def releases() -> dict[str, str]:
-    """The version of each released commit, oldest first."""
-    lines = (HERE / "releases.txt").read_text().splitlines()
-    entries = (line.split() for line in lines if line and not line.startswith("#"))
-    return {commit: version for commit, version in entries}
-
-
-def build(version: str, scratch: Path) -> Path:
-    """Returns the folder that has this version's package."""
-    if version != WORKING_TREE:
-        folder = subprocess.check_output([HERE / "release", "python", version], text=True)
-        return Path(folder.strip())
-
-    # Selecting a test unifies features as ./check does, so that its build is reused.
-    selection = ["--workspace", "--all-features", "--lib", "--test", "postgres"]
-    command = ["cargo", "build", "--message-format", "json-render-diagnostics", *selection]
-    messages = map(json.loads, subprocess.check_output(command, cwd=ROOT).splitlines())
-    files = (file for message in messages for file in message.get("filenames", ()))
-    library = next(file for file in files if file.endswith("/libquorumlock_python.so"))
-
-    package = scratch / "quorumlock"
-    source = ROOT / "crates/python/python/quorumlock"
-    shutil.copytree(source, package, ignore=shutil.ignore_patterns("*.so"))
-    shutil.copy(library, package / "_native.abi3.so")
-    return scratch
 
 
 def measure(loads: list[Load], packages: dict[str, Path], repeat: int, parallel: int) -> Results:
@@ -166,7 +134,7 @@ def main() -> int:
         parser.error("--repeat and --parallel must be at least 1")
 
     with tempfile.TemporaryDirectory() as scratch:
-        packages = {version: build(version, Path(scratch)) for version in labels}
+        packages = {version: build(version, Path(scratch)).package for version in labels}
         results = measure(loads, packages, arguments.repeat, arguments.parallel)
 
     print_table(loads, labels, results)

@@ -18,10 +18,16 @@ class Version(NamedTuple):
     package: Path
 
 
+def releases() -> dict[str, str]:
+    """Returns the version number of each released commit, oldest first."""
+    lines = (COMPATIBILITY / "releases.txt").read_text().splitlines()
+    entries = (line.split() for line in lines if line and not line.startswith("#"))
+    return {commit: number for commit, number in entries}
+
+
 def history() -> list[str]:
     """Returns the names of all versions, oldest first."""
-    lines = (COMPATIBILITY / "releases.txt").read_text().splitlines()
-    return [line.split()[0] for line in lines if not line.startswith("#")] + [WORKING_TREE]
+    return [*releases(), WORKING_TREE]
 
 
 def build(name: str, scratch: Path) -> Version:
