@@ -8,7 +8,7 @@
 //! Invariants:
 //! 1. A pass extends each lock at most once.
 //! 2. The next pass waits [`COST_PER_LOCK`] for each of those extensions, however often the master
-//!    returns. It is postponed, and never dropped.
+//!    returns, but not for more locks than are held by then. It is postponed, and never dropped.
 
 use super::Moment;
 use std::collections::VecDeque;
@@ -34,6 +34,8 @@ pub(crate) struct CatchUp<T> {
     wanted_at: Moment,
     /// When the previous pass has been paid for.
     allowed_at: Moment,
+    /// The end of the pause after the latest early extension.
+    paused_until: Moment,
     /// When to try the next lock, while the master has not shown that it takes keys.
     probe_at: Option<Moment>,
 }
@@ -44,6 +46,7 @@ impl<T> CatchUp<T> {
             remaining: VecDeque::new(),
             wanted_at: Moment::MAX,
             allowed_at: Moment::ZERO,
+            paused_until: Moment::ZERO,
             probe_at: None,
         }
     }
@@ -73,8 +76,13 @@ impl<T> CatchUp<T> {
         self.probe_at = None;
     }
 
-    pub(crate) fn is_pass_due(&self, now: Moment) -> bool {
-        self.remaining.is_empty() && now >= self.wanted_at.max(self.allowed_at)
+    /// Whether a pass should begin, now that `held` locks are held.
+    pub(crate) fn is_pass_due(&self, held: usize, now: Moment) -> bool {
+        // The few locks that outlive a burst must not wait for all of its cost.
+        let cost = COST_PER_LOCK.saturating_mul(held.try_into().unwrap_or(u32::MAX));
+        let allowed_at = self.allowed_at.min(self.paused_until.plus(cost));
+
+        self.remaining.is_empty() && now >= self.wanted_at.max(allowed_at)
     }
 
     /// Begins a pass over the `locks` that the master may lack.
@@ -96,6 +104,7 @@ impl<T> CatchUp<T> {
     pub(crate) fn handle_extending(&mut self, ttl: Duration, now: Moment) {
         let after_pause = now.plus(pause(ttl));
         self.allowed_at = self.allowed_at.plus(COST_PER_LOCK).max(after_pause);
+        self.paused_until = after_pause;
         self.probe_at = self.probe_at.map(|_| after_pause);
     }
 }
@@ -118,7 +127,7 @@ mod tests {
 
     /// Returns how many of `locks` locks are extended at `now`.
     fn extend(catch_up: &mut CatchUp<usize>, locks: usize, now: Moment) -> usize {
-        if catch_up.is_pass_due(now) {
+        if catch_up.is_pass_due(locks, now) {
             catch_up.begin_pass(0..locks, now);
         }
 

@@ -97,7 +97,7 @@ impl Watchdog {
         };
         let may_lack = |lock: &Arc<LockState>| !lock.claim.current.get().contains(master);
 
-        if catch_up.is_pass_due(now) {
+        if catch_up.is_pass_due(self.timetable.len(), now) {
             let lacking = self.timetable.values().filter(|lock| may_lack(lock));
             catch_up.begin_pass(lacking.map(Arc::downgrade), now);
         }

@@ -112,6 +112,26 @@ async fn a_flapping_master_costs_at_most_a_thousand_extensions_a_second() {
     assert!((LOCKS..=2 * LOCKS).contains(&extensions), "{extensions}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_lock_does_not_wait_for_the_cost_of_locks_that_were_released() {
+    let masters = paused().await;
+    let leader = masters.lock("leader").acquire().await.unwrap();
+    let acquisitions = (0..5_000).map(|name| masters.lock(name.to_string()).acquire());
+    let burst = JoinSet::from_iter(acquisitions).join_all().await;
+
+    masters.fail(0);
+    masters.recover(0);
+    sleep(ms(1_200)).await;
+    drop(burst);
+
+    // The master returns again without the key, long before the first regular extension.
+    masters.command(0, &["DEL", "leader"]).unwrap();
+    masters.fail(0);
+    masters.recover(0);
+    sleep(ms(1_200)).await;
+    assert!(has_key(&masters, 0, &leader));
+}
+
 /// A quorum of one or two masters is all of them, so no key is ever recreated.
 #[tokio::test(start_paused = true)]
 async fn a_reconnect_extends_nothing_on_fewer_than_three_masters() {
