@@ -33,6 +33,8 @@ pub struct Builder {
     pub(super) masters: Vec<MasterAddress>,
     pub(super) tls: Box<Tls>,
     pub(super) credentials: Option<Provider>,
+    /// How many masters the provider serves. A masters file knows none that were added after it.
+    pub(super) provided_masters: usize,
     prefix: Prefix,
     drift_ppm: u32,
     attempt_timeout: Option<Duration>,
@@ -83,6 +85,7 @@ impl Builder {
             masters: Vec::new(),
             tls: Box::default(),
             credentials: None,
+            provided_masters: usize::MAX,
             prefix: Prefix(Vec::new()),
             drift_ppm: 10_000,
             attempt_timeout: None,
@@ -153,6 +156,7 @@ impl Builder {
         F: Future<Output = Result<Credentials, Box<dyn std::error::Error + Send + Sync>>>,
     {
         self.credentials = Some(Provider::new(provider));
+        self.provided_masters = usize::MAX;
         self
     }
 
@@ -438,7 +442,9 @@ impl Builder {
         let mut masters = resolve(self.masters.iter().map(with_tls).collect())?;
         let needs_marker = self.restarts != Restarts::Off;
         for (index, (endpoint, shown)) in masters.iter_mut().enumerate() {
-            *endpoint = endpoint.configured(index, shown, self.credentials.clone(), needs_marker);
+            let is_provided = index < self.provided_masters;
+            let provider = self.credentials.clone().filter(|_| is_provided);
+            *endpoint = endpoint.configured(index, shown, provider, needs_marker);
             #[cfg(feature = "tracing")]
             for warning in self.masters[index].warnings() {
                 tracing::warn!(target: "quorumlock", "master {}: {warning}", index + 1);

@@ -77,6 +77,7 @@ impl Builder {
                 // A pipe can be read only once.
                 if self.credentials.is_none() && file.is_file() {
                     self = self.with_credentials_from(std::path::absolute(&file).unwrap_or(file));
+                    self.provided_masters = list.urls().len();
                 }
                 list
             }

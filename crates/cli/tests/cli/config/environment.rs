@@ -115,6 +115,29 @@ fn only_with_env_reads_the_variables_and_its_place_decides_what_overrides() {
 }
 
 #[test]
+fn a_master_that_is_added_to_those_of_the_masters_file_is_used() {
+    if let Some(command) = rerun() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut command = command();
+        command.env("QUORUMLOCK_MASTERS_FILE", folder.path().join("masters"));
+        let said = output(command, [""; 0]);
+        assert!(said.expect(0).out.contains("1 passed"));
+        return;
+    }
+
+    let listed = Server::start();
+    let added = Server::start();
+    let file = std::env::var("QUORUMLOCK_MASTERS_FILE").unwrap();
+    std::fs::write(file, listed.url()).unwrap();
+
+    // A quorum of two masters is both.
+    let builder = Redlock::builder().with_env().unwrap().master(added.url());
+    let redlock = Redlock::connect_with(builder).unwrap();
+    let lock = redlock.lock("a").wait(Duration::from_secs(10));
+    drop(lock.acquire().unwrap());
+}
+
+#[test]
 fn the_builder_takes_a_new_password_from_the_masters_file() {
     if let Some(command) = rerun() {
         let folder = tempfile::tempdir().unwrap();
