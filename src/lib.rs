@@ -38,8 +38,8 @@
 //! The rest is there when you need it:
 //!
 //! - [`Builder`] has the client's settings.
-//! - [`shared`](Lock::shared), [`permits`](Lock::permits) and [`run_once`](Lock::run_once) make it a read
-//!   lock, a semaphore or a job that runs once per [`Period`].
+//! - [`shared`](Lock::shared), [`permits`](Lock::permits) and [`while_held_once`](Lock::while_held_once)
+//!   make it a read lock, a semaphore or a job that runs once per [`Period`].
 //! - [`Owner`] makes locks reentrant.
 //! - [`Holder`] says who has a lock, and [`Election`] elects a leader.
 //! - [`blocking`] is this client for synchronous code.
