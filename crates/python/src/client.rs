@@ -12,6 +12,7 @@ use crate::request::Request;
 use crate::settings::Settings;
 use crate::status;
 use futures_util::future::{BoxFuture, Either, FutureExt, Shared};
+use pyo3::intern;
 use pyo3::prelude::*;
 use quorumlock::any::{self, Locks};
 use quorumlock::{
@@ -47,14 +48,21 @@ impl Client {
         }
     }
 
-    fn acquire(&self, py: Python<'_>, request: Request) -> PyResult<Acquisition> {
+    fn acquire(&self, py: Python<'_>, request: &Bound<'_, PyAny>) -> PyResult<Acquisition> {
+        // Finding the caller can take a walk up the stack, and Redis has no use for it.
+        let caller = match self.settings.is_postgres() {
+            true => Some(request.getattr(intern!(py, "caller"))?.extract()?),
+            false => None,
+        };
+
+        let request: Request = request.extract()?;
         let connection = self.connection_for(&request);
         Acquisition::new(py, |progress| async move {
             // Determine the period first, since connecting and waiting may cross its boundary.
             let period = request.period()?;
             let (locks, _) = connection.await?;
             let guard = request
-                .acquire(&locks, period, Arc::clone(&progress))
+                .acquire(&locks, period, caller, Arc::clone(&progress))
                 .await?;
             Ok(progress.keep(guard))
         })

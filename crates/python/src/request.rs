@@ -31,8 +31,6 @@ pub(crate) struct Request {
     at_most_once: bool,
     /// Whether the request is a candidacy in an election.
     campaign: bool,
-    /// The task or thread that starts the acquisition.
-    caller: usize,
 }
 
 impl Request {
@@ -57,6 +55,7 @@ impl Request {
         self,
         locks: &Locks,
         period: Option<Period>,
+        caller: Option<usize>,
         progress: Arc<Progress>,
     ) -> Result<Guard, Failure> {
         if let (true, [name], Some(label)) = (self.campaign, &*self.resources, &self.label) {
@@ -67,7 +66,10 @@ impl Request {
             let guard = election.campaign(label).await?.into_guard();
             return Ok(Guard::new(any::Guard::Redlock(guard), None));
         }
-        let lock = self.build(locks, progress)?;
+        let lock = match (self.build(locks, progress)?, caller) {
+            (Lock::Postgres(lock), Some(caller)) => lock.caller(caller).into(),
+            (lock, _) => lock,
+        };
         let Some(period) = period else {
             return Ok(Guard::new(lock.acquire().await?, None));
         };
@@ -88,9 +90,6 @@ impl Request {
             (Locks::Redlock(redlock), resources) => redlock.lock_all(resources).into(),
             _ => return Err(Failure::needs_redis("locking several resources")),
         };
-        if let Lock::Postgres(postgres) = lock {
-            lock = postgres.caller(self.caller).into();
-        }
         if !self.watchdog {
             let Lock::Redlock(redis) = lock else {
                 return Err(Failure::needs_redis("watchdog=False"));

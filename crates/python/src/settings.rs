@@ -31,6 +31,10 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    pub(crate) fn is_postgres(&self) -> bool {
+        self.in_memory.is_none() && matches!(&*self.urls, [url] if Locks::is_postgres(url))
+    }
+
     pub(crate) async fn connect(self) -> Result<(Locks, Option<Box<InMemory>>), Error> {
         // Fails only if an earlier call has installed it.
         drop(rustls::crypto::ring::default_provider().install_default());

@@ -6,6 +6,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
+import pytest
 
 from quorumlock import Redlock
 
@@ -50,6 +51,59 @@ def test_tasks_nested_lock_gets_the_next_connection(database, key):
     with Redlock(database, connection_limit=2) as redlock:
         asyncio.run(main())
     assert order == ["nested", "earlier"]
+
+
+def test_lock_under_run_in_thread_gets_the_next_connection(database, key):
+    order = []
+
+    def take(name):
+        with redlock.lock(f"{key}/{name}", wait=10):
+            order.append(name)
+
+    def work():
+        earlier = other.submit(take, "earlier")
+        time.sleep(PAUSE)
+        threading.Timer(PAUSE, blocker.release).start()
+        take("nested")
+        return earlier
+
+    with Redlock(database, connection_limit=2) as redlock, ThreadPoolExecutor(1) as other:
+        blocker = redlock.lock(f"{key}/blocker").acquire()
+        asyncio.run(redlock.lock(key).run_in_thread(work)).result()
+    assert order == ["nested", "earlier"]
+
+
+@pytest.mark.parametrize(
+    "acquire",
+    [
+        lambda lock: asyncio.create_task(lock.acquire_async()),
+        lambda lock: asyncio.to_thread(lock.acquire),
+        lambda lock: asyncio.get_running_loop().run_in_executor(None, lock.acquire),
+    ],
+    ids=["task", "to_thread", "run_in_executor"],
+)
+def test_job_is_not_nested_in_the_lock_of_one_that_has_ended(database, key, acquire):
+    order = []
+
+    def take_earlier():
+        with redlock.lock(f"{key}/earlier", wait=10):
+            order.append("earlier")
+
+    async def main():
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        helds = [await acquire(redlock.lock(f"{key}/{index}")) for index in range(4)]
+        earlier = other.submit(take_earlier)
+        await asyncio.sleep(PAUSE)
+        threading.Timer(PAUSE, helds.pop().release).start()
+        helds.append(await acquire(redlock.lock(f"{key}/later", wait=10)))
+        order.append("later")
+        for held in helds:
+            await held.release_async()
+        earlier.result()
+
+    with Redlock(database, connection_limit=4) as redlock, ThreadPoolExecutor(1) as other:
+        asyncio.run(main())
+    assert order == ["earlier", "later"]
 
 
 def test_pooler_that_repeats_startup_options_is_logged_once(database, key, caplog):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
-from . import _nesting, _statement
+from . import _callers, _nesting, _statement
 from ._block import Block
 from ._connection import Connection
 from ._decorator import call_under, decorate
@@ -97,6 +97,7 @@ class Lock(Generic[Fence]):
 
         def run() -> T:
             try:
+                _callers.inherit()
                 if isinstance(block.held, NestedHeld):  # This thread is the owner.
                     block.held._offer(_nesting.scope_of(client))
                 block.held.check()

@@ -1,14 +1,13 @@
 """The options of a lock."""
 
-import asyncio
 import inspect
 import re
-import threading
 from collections.abc import Callable, Iterable
 from datetime import time, timedelta
 from typing import Literal, TypedDict, get_args
 from zoneinfo import ZoneInfo
 
+from . import _callers
 from ._arguments import Duration, Name, flag, integer, name, optional_duration, wrong_type
 from ._errors import Error, InvalidArgument, LockLost
 
@@ -125,11 +124,8 @@ class Request:
 
     @property
     def caller(self) -> int:
-        """The running task or thread. On PostgreSQL, its nested locks get a connection first."""
-        try:
-            return id(asyncio.current_task())
-        except RuntimeError:
-            return threading.get_ident()
+        """The running job. On PostgreSQL, its nested locks get a connection first."""
+        return _callers.current()
 
 
 def _offset(offset: Duration | time | str | None) -> timedelta | None:

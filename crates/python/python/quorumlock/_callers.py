@@ -1,0 +1,54 @@
+"""Numbers the jobs that request locks, so that the PostgreSQL client can tell which are nested.
+
+A task's address or a thread's ID will not do, because a lock can outlive the call that took it.
+After `wait_for(lock.acquire_async())`, an unrelated task gets the same address, and after
+`to_thread(lock.acquire)`, an unrelated job gets the same thread. Both would pass the queue.
+"""
+
+import asyncio
+import itertools
+import sys
+import threading
+import weakref
+from contextvars import ContextVar
+from types import FrameType
+
+_numbers = itertools.count()
+# A job and its number. Other jobs get copies of a context, so the number alone is not enough.
+_latest: ContextVar[tuple[object, int]] = ContextVar("quorumlock.caller")
+
+
+def current() -> int:
+    """The number of the running job."""
+    job = _running_job()
+    latest = _latest.get(None)
+    if latest is not None and latest[0] == job:
+        return latest[1]
+
+    number = next(_numbers)
+    _latest.set((job, number))
+    return number
+
+
+def inherit() -> None:
+    """Makes the running job continue the one from which its context was copied."""
+    if (latest := _latest.get(None)) is not None:
+        _latest.set((_running_job(), latest[1]))
+
+
+def _running_job() -> object:
+    """Identifies the task, or else the call that a `ThreadPoolExecutor` runs, or else the thread."""
+    try:
+        if (task := asyncio.current_task()) is not None:
+            return weakref.ref(task)
+    except RuntimeError:  # No event loop is running.
+        pass
+
+    # An executor runs all calls of a thread in one context. Only the stack tells them apart.
+    frame: FrameType | None = sys._getframe().f_back
+    while frame is not None:
+        if frame.f_code.co_qualname == "_WorkItem.run":
+            if frame.f_globals.get("__name__") == "concurrent.futures.thread":
+                return weakref.ref(frame.f_locals["self"])
+        frame = frame.f_back
+    return threading.get_ident()
