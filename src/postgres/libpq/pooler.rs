@@ -36,9 +36,10 @@ pub(super) async fn probe(
         && matches!(call(second, &try_lock).await, Ok(true))
     {
         // The backend outlives both sessions, and would keep the key.
-        for session in [second, first] {
-            call(session, &unlock).await.unwrap_or_default();
-        }
+        call(second, &unlock).await.unwrap_or_default();
+
+        // If the first session has ended, as in a restart, its lock was free and proves nothing.
+        call(first, &unlock).await?;
         return Ok(transaction_mode("two connections got the same lock"));
     }
     drop(second);

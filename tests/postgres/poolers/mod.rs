@@ -78,6 +78,29 @@ async fn a_session_pool_too_small_for_the_probe_still_gives_locks() {
     let _guard = locks.lock("job").try_acquire().await.unwrap();
 }
 
+/// The second connection's try runs only when the first backend has gone, and so gets the lock.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_session_that_ends_during_the_probe_is_no_evidence() {
+    let server = Postgres::start();
+    let shadow = "CREATE SCHEMA fault; CREATE TABLE fault.tries (pid int); \
+        CREATE FUNCTION fault.pg_try_advisory_lock(key int8) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN \
+            INSERT INTO fault.tries VALUES (pg_backend_pid()); \
+            IF (SELECT count(*) FROM fault.tries) = 2 THEN \
+                PERFORM pg_terminate_backend(pid) FROM fault.tries WHERE pid <> pg_backend_pid(); \
+                PERFORM pg_advisory_lock(key); \
+                RETURN true; \
+            END IF; \
+            RETURN pg_catalog.pg_try_advisory_lock(key); \
+        END $$; \
+        ALTER ROLE postgres SET search_path = fault, pg_catalog";
+    server.sql(shadow).unwrap();
+
+    let url = stand_in::start(server.address(), Mode::Session, 4).await;
+    let locks = Locks::connect(url).await.unwrap();
+    let _guard = completes(locks.lock("job").acquire()).await.unwrap();
+}
+
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn direct_sessions_are_not_probed() {
