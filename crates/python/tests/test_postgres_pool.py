@@ -76,11 +76,10 @@ def test_lock_under_run_in_thread_gets_the_next_connection(database, key):
 @pytest.mark.parametrize(
     "acquire",
     [
-        lambda lock: asyncio.create_task(lock.acquire_async()),
         lambda lock: asyncio.to_thread(lock.acquire),
         lambda lock: asyncio.get_running_loop().run_in_executor(None, lock.acquire),
     ],
-    ids=["task", "to_thread", "run_in_executor"],
+    ids=["to_thread", "run_in_executor"],
 )
 def test_job_is_not_nested_in_the_lock_of_one_that_has_ended(database, key, acquire):
     order = []
@@ -104,6 +103,17 @@ def test_job_is_not_nested_in_the_lock_of_one_that_has_ended(database, key, acqu
     with Redlock(database, connection_limit=4) as redlock, ThreadPoolExecutor(1) as other:
         asyncio.run(main())
     assert order == ["earlier", "later"]
+
+
+def test_tasks_that_reuse_an_address_are_different_callers(database, key):
+    async def caller():
+        return redlock.lock(key)._request.caller
+
+    async def main():
+        return {await asyncio.create_task(caller()) for _ in range(100)}
+
+    with Redlock(database) as redlock:
+        assert len(asyncio.run(main())) == 100
 
 
 def test_pooler_that_repeats_startup_options_is_logged_once(database, key, caplog):
