@@ -158,3 +158,39 @@ async fn nested_requests_go_first_and_borrow() {
     timeout(secs(14), triples.join_all()).await.unwrap();
     assert_never_full(&server);
 }
+
+/// Two `block_on` calls have no task in common, and `while_held` polls its work inside a `select!`.
+#[test]
+#[ignore = "needs postgres"]
+fn nesting_is_seen_across_block_on_and_inside_while_held() {
+    let server = Postgres::start();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let builder = Locks::builder(server.url()).connection_limit(3);
+    let locks = runtime.block_on(builder.connect()).unwrap();
+
+    // An earlier request waits for the connection that comes free, and would never return it.
+    let pass_the_queue = async || {
+        let blocker = tokio::spawn(locks.lock("blocker").acquire());
+        let other = tokio::spawn(locks.lock("other").acquire());
+        let blocker = blocker.await.unwrap().unwrap();
+        let _other = other.await.unwrap().unwrap();
+        let earlier = tokio::spawn(locks.lock("earlier").acquire());
+        sleep(ms(500)).await;
+
+        let inner = locks.lock("inner").wait(secs(10));
+        let inner = inner.while_held(async |_| assert!(!earlier.is_finished()));
+        let (inner, ()) = tokio::join!(inner, async {
+            sleep(ms(500)).await;
+            drop(blocker);
+        });
+        inner.unwrap();
+        earlier.await.unwrap().unwrap().release().await.unwrap();
+    };
+
+    let outer = runtime.block_on(locks.lock("outer").acquire()).unwrap();
+    runtime.block_on(pass_the_queue());
+    drop(outer);
+
+    let outer = locks.lock("outer").while_held(|_| pass_the_queue());
+    runtime.block_on(outer).unwrap();
+}
