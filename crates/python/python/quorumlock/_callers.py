@@ -37,7 +37,7 @@ def inherit() -> None:
 
 
 def _running_job() -> object:
-    """Identifies the task, or else the call that a `ThreadPoolExecutor` runs, or else the thread."""
+    """Identifies the task, or else the call in a `ThreadPoolExecutor`, or else the thread."""
     try:
         if (task := asyncio.current_task()) is not None:
             return weakref.ref(task)
