@@ -200,8 +200,9 @@ class _Story:
         repair = self._operator.call("masters", "repair")
         has_succeeded = repair.result == "exit 0"
 
-        # It has no single try, but announces its wait. The last milliseconds of one do not count.
-        if has_succeeded and re.search(r"\d ?s .*quarantine", repair.text):
+        # It has no single try, but announces its wait. The rest of an earlier one does not count.
+        announced = re.findall(r"([\d.]+) ?s .*quarantine", repair.text)
+        if has_succeeded and any(float(seconds) > MAX_TTL / 2 for seconds in announced):
             repair.result += ", after a quarantine"
         self._record("operator: masters repair", repair)
 
