@@ -21,6 +21,23 @@ fn restart_all(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.restart(&[0, 1, 2])
 }
 
+/// Runs `steps` while `a` holds the lock, and lets it reconnect only after its last check.
+///
+/// A holder that reconnects extends at once, which recreates its keys or reveals their loss. These
+/// scenarios show the case in which that comes too late.
+fn before_a_reconnects(
+    testbed: &mut Testbed,
+    steps: fn(&mut Testbed) -> Result<(), RunError>,
+) -> Result<(), RunError> {
+    testbed.run_to(A, Step::Works)?;
+    testbed.relays_of(A).for_each(|relay| relay.refuse(true));
+    steps(testbed)?;
+
+    testbed.run_to(A, Step::Checks)?;
+    testbed.relays_of(A).for_each(|relay| relay.refuse(false));
+    testbed.finish()
+}
+
 /// Steps the clocks while `a` holds the lock.
 fn set_clocks(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.run_to(A, Step::Works)?;
@@ -33,9 +50,11 @@ pub(super) const SCRIPTS: &[Script] = &[
         name: "restart-without-quarantine",
         ttl: LONG,
         steps: |testbed| {
-            rolling_restart(testbed)?;
-            testbed.run_to(B, Step::Works)?;
-            testbed.finish()
+            before_a_reconnects(testbed, |testbed| {
+                testbed.restart(&[0])?;
+                testbed.restart(&[1])?;
+                testbed.run_to(B, Step::Works)
+            })
         },
     },
     Script {
@@ -51,18 +70,15 @@ pub(super) const SCRIPTS: &[Script] = &[
         name: "restart-of-all",
         ttl: LONG,
         steps: |testbed| {
-            testbed.run_to(A, Step::Works)?;
-            // A handle that saw the restart would quarantine the masters, so `b` is a new process
-            // and `a` reconnects only after `b` has finished.
-            testbed.relays_of(A).for_each(|relay| relay.refuse(true));
-            testbed.killed.insert(B);
-            testbed.clients[usize::from(B)].kill();
-            testbed.restart(&[0, 1, 2])?;
-            testbed.restart_killed_clients()?;
-            testbed.run_to(B, Step::Works)?;
-            testbed.finish_one(B)?;
-            testbed.relays_of(A).for_each(|relay| relay.refuse(false));
-            testbed.finish()
+            before_a_reconnects(testbed, |testbed| {
+                // A handle that saw the restart would quarantine the masters, so `b` is a new process.
+                testbed.killed.insert(B);
+                testbed.clients[usize::from(B)].kill();
+                testbed.restart(&[0, 1, 2])?;
+                testbed.restart_killed_clients()?;
+                testbed.run_to(B, Step::Works)?;
+                testbed.finish_one(B)
+            })
         },
     },
     Script {
