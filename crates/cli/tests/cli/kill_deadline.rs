@@ -127,7 +127,10 @@ fn case_40_no_second_child_after_quorumlock_is_killed() {
 #[test]
 fn case_40_no_second_child_after_quorumlock_is_killed_near_the_deadline() {
     let status = check_once(|fleet, first| {
+        // The grant needed only a quorum.
+        assert!(eventually(WAIT_LIMIT, || fleet[0].exists("k")));
         first.signal(Signal::STOP);
+
         let is_near = || fleet[0].pttl("k") < Some(Duration::from_secs(1));
         assert!(eventually(WAIT_LIMIT, is_near));
         first.signal(Signal::KILL);
