@@ -67,7 +67,7 @@
 //! | `client` (default) | everything but the protocol's state machines |
 //! | `tls` | TLS through rustls; the application installs the crypto provider. Its own redis-rs 1.x connections move from native-tls to rustls too |
 //! | `calendar` | `Schedule`: jobs per day, week or month in a time zone |
-//! | `durations` | `config::parse_duration` |
+//! | `durations` | `config::parse_duration`, and `Builder::with_env` |
 //! | `serde` | serialization of [`Parts`], deserialization of [`config::MasterList`] |
 //! | `tracing` | spans and events under the target `quorumlock` |
 //! | `metrics` | counters and histograms named `quorumlock_*` |
