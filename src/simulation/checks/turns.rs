@@ -12,7 +12,7 @@ use crate::quorum::quorum_of;
 /// The time in which a master that returns gets the key: the longest pause before a reconnect, and
 /// some round trips. It is well below the third of a TTL between two regular extensions.
 pub(in crate::simulation) const HEALTHY_GAP: Millis = 400;
-/// The same for a fault whose end the holder cannot see, and which only a regular extension mends.
+/// The same for a fault whose end the holder cannot see, and which only a regular extension repairs.
 const UNSEEN_GAP: Millis = 2 * TTL;
 
 /// Whether a quorum was never away at once in the time that can explain a loss now. `contested` is
