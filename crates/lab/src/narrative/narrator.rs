@@ -239,15 +239,21 @@ impl Narrator<'_> {
             Some(Loss::Forked) => "the process forked",
             Some(_) => "ownership cannot be confirmed",
         };
-        if self
-            .pending_write(bundle, token.client)
-            .is_some_and(|(checked, _)| checked == token)
-        {
+
+        let pending = self.pending_write(bundle, token.client);
+        if let Some((_, checked_at)) = pending.filter(|(checked, _)| *checked == token) {
             let a = client(token.client);
-            return format!(
-                "The write is already on its way when {a} detects the loss of its lock: {why}"
-            );
+            return match self.has_sent_write(token.client, checked_at, bundle.at) {
+                true => format!(
+                    "The write is already on its way when {a} detects the loss of its lock: {why}"
+                ),
+                false => format!(
+                    "{a} loses the lock: {why}. That does not stop the write, because the last check was at {}",
+                    moment(checked_at)
+                ),
+            };
         }
+
         let over = self
             .hold_intervals
             .iter()

@@ -4,6 +4,7 @@ use super::grouping::{Bundle, Topic};
 use super::narrator::Narrator;
 use super::sentence::{client, moment, span};
 use crate::history::{Answer, Event, EventKind, TokenId};
+use crate::plan::FaultKind;
 use crate::time::Time;
 use std::time::Duration;
 
@@ -47,6 +48,20 @@ impl Narrator<'_> {
         })?;
         let is_write = |event: &Event| matches!(event.what, EventKind::Charged { token, .. } if token == checked);
         after.iter().any(is_write).then_some((checked, at))
+    }
+
+    /// Whether a client that checked its lock at `checked_at` has certainly sent its write by `now`.
+    pub(super) fn has_sent_write(&self, client: u8, checked_at: Time, now: Time) -> bool {
+        let plan = self.plan.clients.get(usize::from(client));
+        let due = checked_at.plus(plan.map_or(Duration::ZERO, |plan| plan.gap));
+
+        let is_blocked = self.fault_intervals.iter().any(|interval| {
+            let kind = self.fault_kind(interval.fault);
+            matches!(kind, Some(FaultKind::Block(of, _)) if of == client)
+                && (interval.from..interval.until).contains(&now)
+        });
+
+        due <= now && !is_blocked
     }
 
     /// Describes what the masters told a periodic job at this event.

@@ -20,7 +20,8 @@ pub struct ClientPlan {
     pub work: Duration,
     /// The maximum random time added to `work`, drawn for each job.
     pub more_work: Duration,
-    /// The time between the application's last lock check and its write.
+    /// The time between the application's last lock check and its write. If it is zero, no fault
+    /// can fall between them.
     pub gap: Duration,
     /// How fast its clock runs, in parts per million above true time.
     pub clock_ppm: i32,

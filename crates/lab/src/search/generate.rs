@@ -119,6 +119,9 @@ pub(super) fn draw_on(world: World, masters: u8, faults: u8, seed: u64) -> Plan 
         let fault = fault(&mut draws, &plan, pauses);
         plan.faults.push(fault);
     }
+    if !pauses {
+        close_write_gaps(&mut plan);
+    }
     match world {
         World::Births => {
             late_connections(&mut draws, &mut plan);
@@ -220,6 +223,18 @@ fn client(
         watchdog,
         fenced,
         ..ClientPlan::default()
+    }
+}
+
+/// Makes a client that will block write at the instant of its last check.
+///
+/// A block between the two would violate assumption A6, as a pause does. Only the run shows when a
+/// block begins, so no choice of triggers could rule that out.
+fn close_write_gaps(plan: &mut Plan) {
+    for fault in &plan.faults {
+        if let FaultKind::Block(client, _) = fault.strike {
+            plan.clients[usize::from(client)].gap = Duration::ZERO;
+        }
     }
 }
 

@@ -109,6 +109,18 @@ impl Environment {
             .insert(later.map_or(0, |index| index + 1), (at, due));
     }
 
+    /// Records a holder's last check, and schedules its write after `gap`.
+    pub(crate) fn write_after_check(&mut self, token: TokenId, gap: Duration) {
+        self.record(EventKind::Checks(token));
+
+        if gap.is_zero() {
+            // The write comes next, so that not even a fault of this instant separates the two.
+            self.due.push((self.now, Scheduled::Write(token)));
+        } else {
+            self.at(self.now.plus(gap), Scheduled::Write(token));
+        }
+    }
+
     /// Pops the next event and advances true time to it.
     pub(crate) fn next(&mut self) -> Option<Scheduled> {
         if let Some(mut first) = self.backlog.first_entry()

@@ -10,6 +10,8 @@ mod kinds;
 mod master;
 mod message;
 mod resource;
+#[cfg(test)]
+mod tests;
 
 use self::client::Client;
 use self::environment::Environment;

@@ -1,6 +1,9 @@
 //! A held lock (extension, key recreation, loss) and the job under it (read, work, check, write).
 //!
 //! The watchdog maintains the lock even while the application, which runs the job, is blocked.
+//!
+//! A loss cancels the job only before its last check. Afterwards only a crash stops the write,
+//! because the library can interrupt neither a blocked thread nor code between two await points.
 
 use super::super::environment::Environment;
 use super::super::message::{Call, Command, Reply, Scheduled};
@@ -48,7 +51,7 @@ pub(super) enum Work {
     Asks,
     /// Working until this time.
     Until(Moment),
-    /// About to write.
+    /// Past the last check, and about to write.
     Writes,
     /// The job is done, or this holder may no longer do it.
     Over { done: bool },
@@ -170,8 +173,7 @@ impl<R: Rules> Holding<R> {
                 // The library's `run` cancels the work of a lost lock.
                 if self.hold.is_held(now) || self.revival.is_some() {
                     self.work = Work::Writes;
-                    env.record(EventKind::Checks(self.token));
-                    env.at(env.now.plus(self.gap), Scheduled::Write(self.token));
+                    env.write_after_check(self.token, self.gap);
                 }
             }
             Work::Asks | Work::Writes | Work::Over { .. } => {}
@@ -222,10 +224,7 @@ impl<R: Rules> Client<R> {
             }
             HoldAction::Lose(loss) => {
                 env.record(EventKind::Lost(holding.token, loss));
-                if R::LOST_IS_FINAL {
-                    // The library's `run` cancels the work once the application is unblocked.
-                    holding.work = Work::Over { done: false };
-                } else {
+                if !R::LOST_IS_FINAL {
                     self.reacquire(env, &mut holding, now);
                 }
                 now.plus(self.lease.ttl())
@@ -233,6 +232,12 @@ impl<R: Rules> Client<R> {
             HoldAction::WaitUntil(due) => due,
             HoldAction::Over => self.revive(env, &mut holding, now),
         };
+
+        // A holder that is past its last check gives up only once it has sent the write.
+        if R::LOST_IS_FINAL && holding.hold.loss().is_some() && holding.work != Work::Writes {
+            holding.work = Work::Over { done: false };
+        }
+
         if let Some(round) = holding.attempt.fencing()
             && now < round.deadline()
         {

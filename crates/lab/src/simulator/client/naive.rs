@@ -267,8 +267,7 @@ impl<R: Rules> Client<R> {
             state.ask_resource(env, self.job_id(env), true);
         } else if now < state.valid_until {
             state.step = Step::Asks;
-            env.record(EventKind::Checks(state.token));
-            env.at(env.now.plus(self.plan.gap), Scheduled::Write(state.token));
+            env.write_after_check(state.token, self.plan.gap);
         } else {
             state.step = Step::Over { done: false };
         }
