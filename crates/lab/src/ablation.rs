@@ -4,7 +4,7 @@
 //! use some of them too.
 
 use crate::history::History;
-use crate::plan::Plan;
+use crate::plan::{ClientPlan, LockStrategy, Plan};
 use crate::rules::{All, Rules};
 use crate::search::{FAULTS, Found, Search, World};
 use crate::simulator::{Simulator, run_into, simulate};
@@ -63,6 +63,12 @@ impl Ablation {
             threads,
         };
         Some(search.run(progress))
+    }
+
+    /// Whether the simulator disables the rule for this client.
+    pub(crate) fn affects(&self, client: &ClientPlan) -> bool {
+        let row = ROWS.iter().find(|row| row.0.name == self.name);
+        row.is_some_and(|row| (row.2)(client))
     }
 }
 
@@ -174,7 +180,25 @@ const fn rare<R: Rules>(
             found,
         },
         simulate::<R>,
+        affects::<R>,
     )
+}
+
+/// Whether this client lacks the rule that `R` disables.
+fn affects<R: Rules>(client: &ClientPlan) -> bool {
+    let is_quorumlock = client.recipe == LockStrategy::Quorumlock;
+
+    if !R::FRESH_TOKEN {
+        // The masters implement this ablation, so it covers every client with a token.
+        client.recipe.has_owner_token()
+    } else if !R::COUNTS_SUSPENSION {
+        client.recipe != LockStrategy::None
+    } else if !(R::CONFIGURED_QUORUM && R::COUNTS_ELAPSED && R::ALLOWS_DRIFT) {
+        // The library alone decides a fenced attempt.
+        is_quorumlock && !client.fenced
+    } else {
+        is_quorumlock
+    }
 }
 
 const BIRTHS: Place = Place::Among(
@@ -185,7 +209,7 @@ const FENCES: Place = Place::Exhaustive("the check only matters when the timing 
 
 /// Every rule that can be disabled.
 pub fn all() -> impl Iterator<Item = &'static Ablation> {
-    ROWS.iter().map(|(ablation, _)| ablation)
+    ROWS.iter().map(|(ablation, ..)| ablation)
 }
 
 /// The simulator without this rule, or with all rules.
@@ -205,7 +229,7 @@ pub const ABLATIONS: [Ablation; 25] = {
     first
 };
 
-type Row = (Ablation, Simulator);
+type Row = (Ablation, Simulator, fn(&ClientPlan) -> bool);
 
 const ROWS: &[Row] = &[
     row::<QuorumOfReached>(

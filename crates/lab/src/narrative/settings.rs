@@ -16,9 +16,9 @@ use std::time::Duration;
 /// Masters, network and resource in a line, as `5 masters, TTL 1 s, …`.
 pub fn setting(plan: &Plan) -> String {
     let (setting, default) = (&plan.setting, Setting::default());
-    let mut parts = match expiry_mode(plan) {
-        None => vec!["no lock".to_owned()],
-        Some(_) => masters(plan),
+    let mut parts = match expiry_modes(plan).is_empty() {
+        true => vec!["no lock".to_owned()],
+        false => masters(plan),
     };
     let mut push_if = |condition: bool, words: String| parts.extend(condition.then_some(words));
     let (least, most) = (setting.least_delay, setting.most_delay);
@@ -45,8 +45,8 @@ pub fn setting(plan: &Plan) -> String {
 fn masters(plan: &Plan) -> Vec<String> {
     let (setting, default) = (&plan.setting, Setting::default());
     let s = if setting.masters == 1 { "" } else { "s" };
-    let ttl = match expiry_mode(plan) {
-        Some(Expiry::Never) => "no TTL".to_owned(),
+    let ttl = match *expiry_modes(plan) {
+        [Expiry::Never] => "no TTL".to_owned(),
         _ => format!("TTL {}", span(setting.ttl)),
     };
     let mut parts = vec![format!("{} master{s}", setting.masters), ttl];
@@ -62,8 +62,11 @@ fn masters(plan: &Plan) -> Vec<String> {
         Persistence::Always => "appendfsync always",
     };
     push_if(true, persistence.to_owned());
+    let mut recipes = plan.clients.iter().map(|client| client.recipe);
+    let has_policy = recipes.any(|recipe| recipe == LockStrategy::Quorumlock);
     let restarts = match setting.restarts {
         RestartPolicy::Usual => "",
+        RestartPolicy::Strict | RestartPolicy::ReadOnly if !has_policy => "",
         RestartPolicy::Strict => "strict restart policy",
         RestartPolicy::ReadOnly => "read-only restart policy",
         RestartPolicy::Off => "no restart quarantine",
@@ -190,8 +193,10 @@ fn one_client(plan: &Plan, of: &ClientPlan) -> String {
         format!("writes {gap} after checking the lock"),
     );
     push_if(of.once, "takes the lock at most once".to_owned());
-    push_if(of.watchdog, "has a watchdog".to_owned());
-    push_if(of.fenced, "uses fencing tokens".to_owned());
+    let has_ttl = expiry_of(of).is_some_and(|expiry| expiry != Expiry::Never);
+    push_if(of.watchdog && has_ttl, "has a watchdog".to_owned());
+    let is_fenced = of.fenced && of.recipe == LockStrategy::Quorumlock;
+    push_if(is_fenced, "uses fencing tokens".to_owned());
     let rate = rate(of.clock_ppm);
     push_if(of.clock_ppm != 0, format!("has a clock {rate}"));
     parts.join(", ")
@@ -240,19 +245,23 @@ fn sends(kind: RequestKind) -> &'static str {
 }
 
 /// Describes the quorum and TTL, or returns `None` if no client locks.
-pub(super) fn describe_quorum(plan: &Plan) -> Option<String> {
+///
+/// `lockers` has each client that locks, with the masters that it asks.
+pub(super) fn describe_quorum(plan: &Plan, lockers: &[(u8, List)]) -> Option<String> {
+    if lockers.is_empty() {
+        return None;
+    }
+
     let ttl = span(plan.setting.ttl);
-    let lasts = match expiry_mode(plan)? {
+    let lasts = expiry_modes(plan).into_iter().map(|expiry| match expiry {
         Expiry::Never => "with no TTL".to_owned(),
         Expiry::Afterwards => format!("with a TTL of {ttl} set by a second command"),
         Expiry::AtOnce => format!("with a TTL of {ttl}"),
-    };
+    });
+    let lasts = lasts.collect::<Vec<_>>().join(" or ");
+
     let votes = |count: usize| number(quorum_of(count));
-    if plan
-        .clients
-        .iter()
-        .all(|client| is_whole(&client.list, plan))
-    {
+    if lockers.iter().all(|(_, asked)| is_whole(asked, plan)) {
         return Some(match plan.setting.masters {
             1 => format!("One master grants it {lasts}"),
             all => {
@@ -262,10 +271,10 @@ pub(super) fn describe_quorum(plan: &Plan) -> Option<String> {
         });
     }
     let mut lists: Vec<(List, Vec<u8>)> = Vec::new();
-    for (me, of) in (0_u8..).zip(&plan.clients) {
-        match lists.iter_mut().find(|(list, _)| *list == of.list) {
+    for &(me, asked) in lockers {
+        match lists.iter_mut().find(|(list, _)| *list == asked) {
             Some((_, clients)) => clients.push(me),
-            None => lists.push((of.list, vec![me])),
+            None => lists.push((asked, vec![me])),
         }
     }
     let needs = lists.iter().map(|(masters, clients)| {
@@ -280,14 +289,24 @@ pub(super) fn describe_quorum(plan: &Plan) -> Option<String> {
     Some(format!("It is granted {lasts}: {}", needs.join("; ")))
 }
 
-/// How keys expire in this run, or `None` if no client locks.
-fn expiry_mode(plan: &Plan) -> Option<Expiry> {
-    let mut recipes = plan.clients.iter().map(|client| client.recipe);
-    recipes.find_map(|recipe| match recipe {
+/// The different ways in which the clients' keys expire; none if no client locks.
+fn expiry_modes(plan: &Plan) -> Vec<Expiry> {
+    let is_used = |mode: &Expiry| {
+        let mut used = plan.clients.iter().filter_map(expiry_of);
+        used.any(|expiry| expiry == *mode)
+    };
+
+    let modes = [Expiry::AtOnce, Expiry::Afterwards, Expiry::Never];
+    modes.into_iter().filter(is_used).collect()
+}
+
+/// How a client's keys expire, or `None` if it takes no lock.
+fn expiry_of(client: &ClientPlan) -> Option<Expiry> {
+    match client.recipe {
         LockStrategy::None => None,
         LockStrategy::Quorumlock => Some(Expiry::AtOnce),
         LockStrategy::ByHand { expiry, .. } => Some(expiry),
-    })
+    }
 }
 
 /// Whether a client's list has every master once, in their order.

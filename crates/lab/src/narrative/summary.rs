@@ -6,7 +6,7 @@ use super::sentence::{Name, Sentence, capital_number, client, list, master, mome
 use super::settings::describe_quorum;
 use crate::claims::{Break, Claim, Findings};
 use crate::history::{Effect, Event, EventKind, TokenId};
-use crate::plan::FaultKind;
+use crate::plan::{FaultKind, List, LockStrategy};
 use crate::time::Time;
 use std::collections::BTreeSet;
 
@@ -111,9 +111,15 @@ impl Narrator<'_> {
     /// The participants and injected faults.
     fn run(&self) -> Vec<Sentence> {
         let clients = self.plan.clients.len();
-        let quorum = describe_quorum(self.plan);
+        let lockers = self.lockers();
+        let quorum = describe_quorum(self.plan, &lockers);
         let who = match (clients, &quorum) {
             (_, None) => format!("{} clients work without a lock", capital_number(clients)),
+            (_, _) if lockers.len() < clients => format!(
+                "{} clients work, but the lock is used only by {}",
+                capital_number(clients),
+                list(lockers.iter().map(|(me, _)| client(*me)))
+            ),
             (_, _) if self.model.permits.is_some() => {
                 format!(
                     "{} clients compete for the permits of one lock",
@@ -147,6 +153,26 @@ impl Narrator<'_> {
             .flatten()
             .map(|text| Sentence::read(text))
             .collect()
+    }
+
+    /// Each client that locks, with the masters that it asks. A naive lock asks only the first.
+    fn lockers(&self) -> Vec<(u8, List)> {
+        // The model of a random history does not mark its plain clients, but their requests do.
+        let is_naive = |me: u8, first: u8| {
+            let mut requests = self.exchanges.iter().map(|exchange| exchange.message);
+            !self.model.is_plain(me)
+                && requests.all(|request| request.token.client != me || request.master == first)
+        };
+
+        let clients = (0_u8..).zip(&self.plan.clients);
+        let lockers = clients.filter_map(|(me, plan)| match plan.recipe {
+            LockStrategy::None => None,
+            LockStrategy::ByHand { .. } if is_naive(me, plan.list.master(0)) => {
+                Some((me, List::of([plan.list.master(0)])))
+            }
+            LockStrategy::ByHand { .. } | LockStrategy::Quorumlock => Some((me, plan.list)),
+        });
+        lockers.collect()
     }
 
     /// Describes a violation.

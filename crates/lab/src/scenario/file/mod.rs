@@ -30,7 +30,7 @@ use crate::ablation::{self, Ablation};
 use crate::claims::{Claim, Findings, Verdict};
 use crate::history::{self, EventKind, History};
 use crate::page::{PageOf, page};
-use crate::plan::{LockStrategy, Plan, Setting};
+use crate::plan::{ClientPlan, LockStrategy, Plan, Setting};
 use crate::time::Time;
 use std::fmt;
 
@@ -141,20 +141,24 @@ impl ScenarioFile {
         expected.all(|(claim, verdict)| findings.verdict(*claim) == *verdict)
     }
 
-    /// The assumption, the source and the disabled rule with their labels, where given.
+    /// The assumption, the source, the lock and the disabled rule with their labels, where they
+    /// apply.
     pub fn notes(&self) -> Vec<(&'static str, &str)> {
+        let clients = || self.clients.iter();
+        let lock = match clients().filter(|client| client.is_plain).count() {
+            0 => "",
+            all if all == self.clients.len() => "the plain client of the Redlock specification",
+            _ => "some clients are the plain client of the Redlock specification",
+        };
+        let disabled = self
+            .without
+            .filter(|rule| clients().any(|client| rule.affects(&client.plan)));
+
         let mut notes = vec![
             ("Assumption", self.assumption.as_str()),
             ("Source", &self.source),
-            (
-                "Lock",
-                if self.model().plain == 0 {
-                    ""
-                } else {
-                    "the plain client of the Redlock specification"
-                },
-            ),
-            ("Disabled rule", self.without.map_or("", |rule| rule.name)),
+            ("Lock", lock),
+            ("Disabled rule", disabled.map_or("", |rule| rule.name)),
         ];
         notes.retain(|(_, text)| !text.is_empty());
         notes
@@ -198,6 +202,23 @@ impl ScenarioFile {
                 (
                     is_naive && (client.fenced || client.once || client.list.len() > 1),
                     "does not use quorumlock, so it ignores fencing, try-once and all masters but its first",
+                ),
+                (
+                    is_naive && client.gap > ClientPlan::default().gap,
+                    "never checks its lock, so it ignores write-gap",
+                ),
+                (
+                    is_naive && self.setting.extension.is_some(),
+                    "has a naive lock or none, so it ignores extension-ttl",
+                ),
+                (
+                    self.without.is_some_and(|rule| !rule.affects(client)),
+                    match has_fence {
+                        true => "is not affected by `without`: with fencing, it keeps this rule",
+                        false => {
+                            "is not affected by `without`, which disables a rule of quorumlock"
+                        }
+                    },
                 ),
                 (
                     !has_fence && (resource.fence || *is_plain && client.fenced),

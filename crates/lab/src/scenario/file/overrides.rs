@@ -16,6 +16,9 @@ use toml_edit::Value;
 /// Keys that exist only as overrides, and change several parts of a scenario.
 const SHORTHANDS: [&str; 2] = ["pause", "fencing"];
 
+/// Introduces a story that describes the scenario without its overrides.
+const OUTDATED: &str = "Before the changes: ";
+
 /// A change such as `ttl=5s`, `b.start=2s` or `fault.1.for=500ms`.
 #[derive(Clone, Debug)]
 pub struct Override {
@@ -116,9 +119,10 @@ impl ScenarioFile {
             }
             if changed.title == self.title && !self.title.ends_with(" (modified)") {
                 changed.title += " (modified)";
-                if changed.story == self.story && !self.story.is_empty() {
-                    changed.story.insert_str(0, "Before the changes: ");
-                }
+            }
+            let is_marked = self.story.is_empty() || self.story.starts_with(OUTDATED);
+            if changed.story == self.story && !is_marked {
+                changed.story.insert_str(0, OUTDATED);
             }
         } else if changed.expected.is_empty() {
             changed.expected.clone_from(&self.expected);

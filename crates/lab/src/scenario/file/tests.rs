@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::claims::Judge;
+use crate::narrative::{details, narrate, setting};
 use crate::rng::SeededRng;
 use crate::rules::All;
 use crate::run_into;
@@ -213,6 +214,8 @@ fn overrides_without_effect_are_reported() {
         ("payment-token", "pause=1s", "changes nothing"),
         ("payment-token", "persistence=always", "do not affect"),
         ("payment-token", "fencing=on", "ignores fencing"),
+        ("payment-token", "write-gap=1s", "ignores write-gap"),
+        ("payment-token", "extension-ttl=1s", "ignores extension-ttl"),
         ("kleppmann-4-restart", "masters=2", "removes the faults"),
         (
             "payment-fenced",
@@ -226,6 +229,61 @@ fn overrides_without_effect_are_reported() {
             warnings.concat().contains(warning),
             "{changes}: {warnings:?}"
         );
+    }
+}
+
+#[test]
+fn a_rule_is_called_disabled_only_if_a_client_lacks_it() {
+    for (name, changes, is_disabled, unaffected) in [
+        ("kleppmann-5-asking", "seed=2", true, 0),
+        ("kleppmann-5-asking", "lock=redlock", false, 2),
+        ("kleppmann-5-asking", "lock=none", false, 2),
+        ("kleppmann-5-asking", "fencing=on", false, 2),
+        ("kleppmann-5-asking", "b.lock=redlock", true, 1),
+        ("split-votes-left", "fencing=on", true, 0),
+        ("suspended-uncounted", "lock=redlock", true, 0),
+        ("late-undo-same-token", "lock=redlock", true, 0),
+    ] {
+        let (file, _) = changed(name, changes);
+        let outcome = file.run();
+
+        let notes = file.notes_for(&outcome);
+        let is_noted = notes.iter().any(|(label, _)| *label == "Disabled rule");
+        assert_eq!(is_noted, is_disabled, "{name} {changes}");
+
+        let warnings = file.warnings(&outcome.history).concat();
+        let count = warnings.matches("is not affected by `without`").count();
+        assert_eq!(count, unaffected, "{name} {changes}: {warnings}");
+    }
+}
+
+#[test]
+fn texts_do_not_describe_settings_that_an_override_has_undone() {
+    for (name, changes, untrue) in [
+        ("payment-fenced", "lock=redlock", "uses fencing tokens"),
+        ("payment-fenced", "lock=none", "has a watchdog"),
+        ("payment-fenced", "lock=setnx", "has a watchdog"),
+        ("payment-fenced", "lock=set-nx-px", "the quorum is three"),
+        ("payment-fenced", "a.lock=none", "Two clients compete"),
+        ("payment-fenced", "a.lock=setnx", "masters, no TTL"),
+        ("payment-fenced", "b.lock=redlock", "Lock: the plain client"),
+        ("restart-of-all-strict", "lock=redlock", "restart policy"),
+        ("payment-fenced", "title=Mine fencing=off", "Story: Worker"),
+    ] {
+        let (file, _) = changed(name, changes);
+        let run = file.run();
+
+        let mut texts = vec![
+            format!("Story: {}", file.story),
+            setting(&run.plan),
+            narrate(&run.plan, &run.history, &run.findings).to_string(),
+        ];
+        texts.extend(details(&run.plan).iter().map(ToString::to_string));
+        let notes = file.notes_for(&run).into_iter();
+        texts.extend(notes.map(|(label, note)| format!("{label}: {note}")));
+
+        let texts = texts.join("\n");
+        assert!(!texts.contains(untrue), "{name} {changes}\n{texts}");
     }
 }
 
