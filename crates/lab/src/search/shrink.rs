@@ -110,6 +110,13 @@ fn candidates(plan: &Plan) -> Vec<Plan> {
     for fault in 0..plan.faults.len() {
         add(&|plan| plan.faults[fault] = simpler(plan.faults[fault]));
     }
+    // A violation that needs long work can do without the randomness.
+    for client in 0..plan.clients.len() {
+        add(&|plan| {
+            let client = &mut plan.clients[client];
+            client.work += std::mem::take(&mut client.more_work);
+        });
+    }
     all
 }
 
