@@ -24,7 +24,7 @@ pub enum World {
     Counters,
     /// A new deployment of three masters, with clients that start at different times.
     Births,
-    /// A holder can pause between its last lock check and its write, without fencing.
+    /// A holder can pause or block between its last lock check and its write, without fencing.
     Careless,
     /// Like `Careless`, but with fencing.
     Fenced,
