@@ -118,24 +118,33 @@ embed! {
     ]
 }
 
-/// These have no [`Scenario`], whose plan describes an exclusive lock.
-macro_rules! embed_kinds {
-    ($($name:literal,)*) => {
-        pub(super) static KINDS: LazyLock<Vec<(&str, ScenarioFile)>> = LazyLock::new(|| {
-            vec![$(($name, parse($name, include_bytes!(concat!("../../scenarios/", $name, ".toml")))),)*]
+/// Files that have no [`Scenario`], by topic. Its plan describes only an exclusive lock, and
+/// [`Family`] is exhaustive, so it cannot gain a topic.
+macro_rules! embed_files {
+    ($($topic:literal: [$($name:literal,)*])*) => {
+        pub(super) static OTHERS: LazyLock<Vec<(&str, &str, ScenarioFile)>> = LazyLock::new(|| {
+            vec![$($(($name, $topic, parse($name, include_bytes!(concat!("../../scenarios/", $name, ".toml")))),)*)*]
         });
     };
 }
 
-embed_kinds! {
-    "permits",
-    "counted-permits",
-    "shared",
-    "readers-in-side-key",
-    "reader-deletes-key",
-    "once-per",
-    "period-without-record",
-    "period-exact-boundary",
-    "at-most-once",
-    "period-without-witnesses",
+embed_files! {
+    "Permits, read locks and periods": [
+        "permits",
+        "counted-permits",
+        "shared",
+        "readers-in-side-key",
+        "reader-deletes-key",
+        "once-per",
+        "period-without-record",
+        "period-exact-boundary",
+        "at-most-once",
+        "period-without-witnesses",
+    ]
+    "The basics": [
+        "basics-healthy",
+        "basics-split-vote",
+        "basics-shared-master",
+        "basics-validity",
+    ]
 }

@@ -136,19 +136,20 @@ impl Scenario {
     }
 }
 
-/// Every scenario of the exclusive lock, in suggested reading order.
+/// Every scenario of a [`Family`], in suggested reading order. [`files`] has some more.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     builtin::SCENARIOS.iter().map(|(scenario, _)| scenario)
 }
 
-/// Every built-in file with its name and heading: those of [`all`], then the other kinds of lock.
+/// Every built-in file with its name and heading: those of [`all`], then the other kinds of lock,
+/// then the basics of Redlock.
 pub fn files() -> impl Iterator<Item = (&'static str, &'static str, &'static ScenarioFile)> {
     let exclusive = builtin::SCENARIOS
         .iter()
         .map(|(of, file)| (of.name, of.family.title(), *file));
-    let others = builtin::KINDS
+    let others = builtin::OTHERS
         .iter()
-        .map(|(name, file)| (*name, "Permits, read locks and periods", file));
+        .map(|(name, topic, file)| (*name, *topic, file));
     exclusive.chain(others)
 }
 

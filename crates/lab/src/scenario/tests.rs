@@ -92,7 +92,7 @@ fn what_nothing_threatened_is_unknown() {
 }
 
 #[test]
-fn other_kinds_of_lock_reach_their_verdicts_and_differ_from_their_twins() {
+fn files_without_a_family_reach_their_verdicts_and_differ_from_their_twins() {
     for (name, _, original) in files().skip(all().count()) {
         let twin = file(&original.twin).expect(name);
         assert_ne!(twin.expected[0], original.expected[0], "{name}");
