@@ -12,18 +12,9 @@ mod portable;
 #[expect(dead_code, reason = "shared with the command")]
 mod sanitize;
 
-use std::time::Duration;
-
 use portable::playground::{scenarios, search, simulate};
 use serde_json::json;
 use wasm_bindgen::prelude::wasm_bindgen;
-
-#[wasm_bindgen]
-extern "C" {
-    /// Monotonic milliseconds.
-    #[wasm_bindgen(js_namespace = performance)]
-    fn now() -> f64;
-}
 
 /// A panic would otherwise trap without its message.
 #[wasm_bindgen(start)]
@@ -39,14 +30,12 @@ fn throw_panics() {
 /// Throws a string if the request is invalid. After any other exception the module is unusable.
 #[wasm_bindgen]
 pub fn answer(question: &str, request: &str) -> Result<String, String> {
-    let began = now();
-    let elapsed = || Duration::try_from_secs_f64((now() - began) / 1e3).unwrap_or_default();
     let result = match question {
         "scenarios" => {
             Ok(json!({ "scenarios": Vec::from_iter(scenarios().map(|(_, entry)| entry)) }))
         }
         "run" => simulate(request.as_bytes()),
-        "search" => search(request.as_bytes(), elapsed),
+        "search" => search(request.as_bytes()),
         _ => Err("not found".into()),
     };
     result

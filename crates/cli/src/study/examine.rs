@@ -8,7 +8,7 @@ use quorumlock_lab::scenario::{Counterexample, Examination, FaultClass, Override
 use quorumlock_lab::search::Found;
 use serde_json::{Value, json};
 
-use super::portable::rows::{SEEDS, add_counterexample, answer, to_json};
+use super::portable::rows::{add_counterexample, answer, to_json};
 use super::portable::text::as_arguments;
 use super::progress::Progress;
 use super::run::{format_report, line};
@@ -19,6 +19,8 @@ use crate::args::study::SearchArgs;
 use crate::failure::Failure;
 use crate::render::Answer;
 
+/// The default number of variations for each kind of fault.
+const SEEDS: u64 = 5_000;
 /// By default a kind also ends after this many events, about a second's work, so that a scenario with
 /// long runs is answered as quickly.
 const EVENTS: u64 = 10_000_000;

@@ -18,7 +18,6 @@ use quorumlock_lab::page::{SCRIPT, STYLE};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use super::portable::playground::{MAX_REQUEST, search, simulate};
 use crate::exit::Exit;
@@ -127,9 +126,9 @@ async fn route(request: Request<Incoming>) -> Result<(&'static str, String), (St
                         ),
                     )
                 })?;
-            let (body, began) = (body.to_bytes(), Instant::now());
+            let body = body.to_bytes();
             let result = match is_search {
-                true => search(&body, || began.elapsed()),
+                true => search(&body),
                 false => simulate(&body),
             };
             let result =

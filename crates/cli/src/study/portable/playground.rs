@@ -1,11 +1,8 @@
 //! Answers the playground's questions: what happens in this scenario, and is it always safe?
 
-use std::time::Duration;
-
 use quorumlock::quorum::RestartPolicy;
 use quorumlock_lab::plan::{FaultKind, LockStrategy, Persistence};
 use quorumlock_lab::scenario::{self, FaultClass, Override, ScenarioFile};
-use quorumlock_lab::search::Found;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -19,11 +16,6 @@ const MAX_OVERRIDES: usize = 200;
 /// A fault that is dragged on the timeline snaps to events. Finding those takes one more run per
 /// fault, so only this many faults get them.
 const MAX_SNAPPING_FAULTS: usize = 16;
-/// The search of one kind of fault ends after this time.
-const SEARCH_TIME: Duration = Duration::from_secs(1);
-/// It covers at least the first variations, which are the likeliest to break, on any machine.
-const MIN_SEEDS: u64 = 12;
-const MIN_EVENTS: u64 = 20_000;
 
 /// The state in the page's URL.
 #[derive(Deserialize)]
@@ -138,17 +130,13 @@ pub(crate) fn simulate(request: &[u8]) -> Result<Value, Refusal> {
 }
 
 /// Returns the verdict for one kind of fault, with each counterexample as a scenario file.
-/// `elapsed` is the time since the call.
-pub(crate) fn search(request: &[u8], elapsed: impl Fn() -> Duration) -> Result<Value, Refusal> {
+pub(crate) fn search(request: &[u8]) -> Result<Value, Refusal> {
     let Loaded { file, kind, .. } = load(request)?;
     let classes = || FaultClass::ALL.iter();
     let class = classes().find(|class| class.name() == kind);
     let class = class.ok_or_else(|| unknown("kind", &kind, classes().map(|class| class.name())))?;
-    let goes_on = |found: &Found| {
-        let has_time = found.events < MIN_EVENTS || elapsed() < SEARCH_TIME;
-        found.histories < MIN_SEEDS || found.histories < rows::SEEDS && has_time
-    };
-    let row = file.examine(*class, &goes_on);
+
+    let row = file.examine_briefly(*class);
     Ok(rows::to_json(&row, "toml", |example| {
         example.file.to_string()
     }))

@@ -4,9 +4,6 @@ use quorumlock_lab::claims::Verdict;
 use quorumlock_lab::scenario::{ClaimResult, Counterexample, Examination};
 use serde_json::{Value, json};
 
-/// The default number of variations for each kind of fault.
-pub(crate) const SEEDS: u64 = 5_000;
-
 /// Whether a claim broke. A search cannot show that it never does.
 pub(crate) fn answer(result: &ClaimResult) -> String {
     let answer = match result.verdict {

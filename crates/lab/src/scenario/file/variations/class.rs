@@ -156,7 +156,19 @@ impl Variations<'_> {
     }
 }
 
+/// The budget of a brief search. The limit on events shortens a search whose runs are long.
+const BRIEF_RUNS: u64 = 600;
+const BRIEF_EVENTS: u64 = 3_000_000;
+
 impl ScenarioFile {
+    /// Like [`examine`](Self::examine), within the playground's budget. That counts runs and events,
+    /// so the answer is the same on every machine.
+    pub fn examine_briefly(&self, class: FaultClass) -> Examination {
+        self.examine(class, &|found| {
+            found.histories < BRIEF_RUNS && found.events < BRIEF_EVENTS
+        })
+    }
+
     /// Simulates variations with one class of faults until both [claims](Examination::claims) are
     /// broken, or until `goes_on` returns false for the counts so far.
     pub fn examine(&self, class: FaultClass, goes_on: &dyn Fn(&Found) -> bool) -> Examination {
