@@ -1,6 +1,8 @@
 // Step navigation and tooltips. The timeline and the list also work without JavaScript.
 let listeners;
-function enableSteps() {
+
+// Opens at the first step that contains `words`, if any are given.
+function enableSteps(words) {
   // The playground calls this again for every run.
   listeners?.abort();
   const { signal } = (listeners = new AbortController());
@@ -9,8 +11,9 @@ function enableSteps() {
   const steps = all("#steps > li");
   if (!steps.length) return;
   const first = steps.findIndex((step) => step.classList.contains("breaks"));
-  // Start at the violation, or else at the refused write that averted one.
-  const opening = first >= 0 ? first : Number(document.querySelector(".refused")?.dataset.step ?? 0);
+  const named = words ? steps.findIndex((step) => step.querySelector(".text").textContent.includes(words)) : -1;
+  // Otherwise start at the violation, or else at the refused write that averted one.
+  const opening = [named, first].find((index) => index >= 0) ?? Number(document.querySelector(".refused")?.dataset.step ?? 0);
   let here = opening;
 
   // Scrolling before this time is programmatic and must not hide the tooltip.

@@ -10,7 +10,9 @@
 )]
 mod browser;
 mod controls;
+mod feedback;
 mod file;
+mod guide;
 
 use crate::compatibility::{Release, lost_settings};
 use crate::support::{WAIT_LIMIT, bare, output, words};
@@ -104,9 +106,34 @@ fn foreign_oversized_and_invalid_requests_are_refused() {
     assert!(second.expect(1).err.contains("--port 0"), "{second:?}");
 }
 
+/// Runs a check that takes the playground's URL, which `file.rs` also runs on the single file.
+fn on_the_server(check: impl Fn(&mut Page, &str)) {
+    let (_server, url) = serve();
+    check(&mut Page(Browser::start(&browser::find().unwrap())), &url);
+}
+
 struct Page(Browser);
 
 impl Page {
+    /// Loads the page anew, even if only the fragment differs.
+    fn load(&mut self, url: &str, device: Device) {
+        self.0.visit("about:blank", device);
+        self.0.visit(url, device);
+    }
+
+    /// Whether an element is drawn within the screen, with nothing on top of it.
+    fn is_in_sight(&mut self, query: &str) -> bool {
+        let script = format!(
+            "{{
+                const element = document.querySelector({query:?});
+                const {{ left, right, top, bottom }} = element.getBoundingClientRect();
+                const isOnTop = (y) => element.contains(document.elementFromPoint((left + right) / 2, y));
+                bottom > top && [top + 1, (top + bottom) / 2, bottom - 1].every(isOnTop);
+            }}"
+        );
+        self.0.ask(&script) == true
+    }
+
     /// Evaluates `member` of an element, once the page has drawn the latest change.
     fn get(&mut self, query: &str, member: &str) -> Value {
         assert!(eventually(WAIT_LIMIT, || self

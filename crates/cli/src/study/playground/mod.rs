@@ -104,6 +104,7 @@ async fn route(request: Request<Incoming>) -> Result<(&'static str, String), (St
             [
                 SCRIPT,
                 include_str!("http.js"),
+                include_str!("guide.js"),
                 include_str!("playground.js"),
             ]
             .concat(),

@@ -1,7 +1,7 @@
 
 // The playground. Its state is a scenario and a list of `--set` overrides, kept in the URL's
 // fragment. This script only edits the state. The simulator runs and renders it, behind `ask`:
-// see http.js, and crates/playground for the single file.
+// see http.js, and crates/playground for the single file. A fragment can instead name a lesson of guide.js.
 const $ = (query) => document.querySelector(query);
 const element = (tag, properties) => Object.assign(document.createElement(tag), properties);
 
@@ -31,13 +31,34 @@ const FAULT_KINDS = { own: "As written", network: "Network", "client-crash": "Cl
 // ---- State
 
 const initial = (scenario = "payment-paused-holder") => ({ scenario, toml: null, set: [] });
+const lessonState = (lesson) => ({ ...initial(LESSONS[lesson].scenario), lesson });
 // The state that the user asked for, and the last one that ran, with its result.
 let wanted, shown;
 let isRunning = false;
 
+// The state that the URL asks for, and what is wrong with the URL if that state is only a guess.
 function readUrl() {
   const query = new URLSearchParams(location.hash.slice(1));
-  return { ...initial(query.get("scenario") ?? undefined), toml: query.get("toml"), set: query.getAll("set") };
+  const keys = [...query.keys()];
+  const isLesson = keys[0] === "guide";
+
+  const stray = keys.find((key) => !(isLesson ? ["guide"] : ["scenario", "toml", "set"]).includes(key));
+  const mistake = stray === undefined ? "" : `This link's part '${stray}' was ignored. A link has scenario=, toml= and set=, or only guide=.`;
+  if (!isLesson) {
+    return { state: { ...initial(query.get("scenario") ?? undefined), toml: query.get("toml"), set: query.getAll("set") }, mistake };
+  }
+
+  const lesson = LESSONS.findIndex(({ name }) => name === query.get("guide"));
+  if (lesson < 0) return { state: lessonState(0), mistake: `This link names no lesson: '${query.get("guide")}'. Here is the first one.` };
+  return { state: lessonState(lesson), mistake };
+}
+
+// The last URL that was followed, as `readUrl` read it.
+let link;
+
+function followUrl() {
+  link = readUrl();
+  update(link.state);
 }
 
 function fragment({ scenario, toml, set }) {
@@ -149,20 +170,27 @@ async function update(state) {
   const result = await ask("run", state).catch((error) => error);
   isRunning = false;
   if (wanted !== state) return update(wanted);
+
+  const isLink = state === link.state;
+  let message = isLink ? link.mistake : "";
   if (result instanceof Error) {
     wanted = shown?.state ?? initial();
+    message = isLink ? `Cannot open this link: ${result.message}` : result.message;
   } else {
     shown = { state, result };
-    showRun(result);
+    showRun(result, LESSONS[state.lesson]);
     showFile(state.toml === $("#toml").value && !state.set.length);
-    history.replaceState(null, "", fragment(state));
+    if (!isLink) history.replaceState(null, "", fragment(state));
   }
+
   if (shown) showControls(shown);
-  finish(result.message ?? "");
+  finish(message, isLink);
 }
 
-// Ends the wait for an answer. The message is empty unless there was an error.
-function finish(message) {
+// Ends the wait for an answer. The message is empty unless there was an error. It appears where the
+// reader is looking: at the top after opening a link, and otherwise with the controls.
+function finish(message, isLink) {
+  $(isLink ? "#run" : "#warnings").before($("#error"));
   $("#error").textContent = message;
   $("#error").scrollIntoView({ block: "nearest" });
   $("#run").ariaBusy = "false";
@@ -170,7 +198,7 @@ function finish(message) {
 
 // ---- Drawing
 
-function showRun({ page, warnings, faults }) {
+function showRun({ page, warnings, faults }, lesson) {
   const focused = document.activeElement.id;
   // The simulator has escaped all text in the page.
   const { body } = new DOMParser().parseFromString(page, "text/html");
@@ -181,8 +209,9 @@ function showRun({ page, warnings, faults }) {
   const parts = (...queries) => queries.map((query) => body.querySelector(query));
   $("#run").replaceChildren(...parts("h1", ".result", "#picture", ".walk"));
   $("#details").replaceChildren(...parts("header", ".show", ".list", ".claims", "footer"));
-  showHandles(faults);
-  enableSteps();
+  showGuide(lesson);
+  if (!lesson) showHandles(faults);
+  enableSteps(lesson?.opens);
   fitTimeline();
   captions.disconnect();
   captions.observe($(".walk"));
@@ -282,6 +311,66 @@ function showFault({ label, at_ns, length, points }, index) {
   remove.onclick = () => removeFault(index + 1);
 }
 
+// ---- The guided path
+
+// A lesson takes the place of the controls, so that its run stays the one that it describes.
+function showGuide(lesson) {
+  const wasGuided = !$("#guide").hidden;
+  document.body.classList.toggle("guided", Boolean(lesson));
+  $("#guide").hidden = !lesson;
+  $("#invitation").hidden = $("#controls").hidden = Boolean(lesson);
+
+  // The link or button that was used has just disappeared.
+  if (wasGuided !== Boolean(lesson)) $(lesson ? "#next" : "#run").focus({ preventScroll: true });
+  if (lesson) showLesson(lesson);
+}
+
+const heading = ({ assumption, title }) => (assumption ? `${assumption}: ${title}` : title);
+
+function showLesson(lesson) {
+  const index = LESSONS.indexOf(lesson);
+  const topic = lesson.isRemedy ? LESSONS[index - 1] : lesson;
+
+  const title = lesson.isRemedy ? `Remedy for ${topic.assumption}: ${lesson.title}` : heading(lesson);
+  const paragraphs = lesson.text.map((innerHTML) => element("p", { innerHTML }));
+  if (lesson.assumption) {
+    paragraphs[0].prepend(element("strong", { textContent: "What if not?" }), " ");
+
+    // The run's page has the glossary's entry.
+    const meaning = $("#details dd small").lastChild.textContent.replace(/^: /, "");
+    paragraphs.unshift(element("p", { className: "assumption", textContent: `Assumption: ${meaning}` }));
+  }
+  $("#lesson").replaceChildren(element("h2", { textContent: title }), ...paragraphs);
+
+  $("#position").textContent = `${index + 1} of ${LESSONS.length}`;
+  $("#leave").href = fragment(initial(lesson.scenario));
+  $("#back").ariaDisabled = index === 0;
+  $("#next").textContent = index === LESSONS.length - 1 ? "Finish" : "Next";
+  for (const entry of $("#contents").querySelectorAll("a")) entry.ariaCurrent = entry.hash === `#guide=${topic.name}`;
+
+  // Only one button is called Next.
+  $("[data-go='-1']").textContent = "Earlier";
+  $("[data-go='1']").textContent = "Later";
+  scrollTo({ top: 0, behavior: "instant" });
+}
+
+// Counts from the URL, which is ahead of the screen while a run is under way, so that no press is lost.
+function turn(by) {
+  const next = LESSONS[(readUrl().state.lesson ?? shown.state.lesson) + by];
+  if (next) location.hash = `guide=${next.name}`;
+  return Boolean(next);
+}
+
+// The arrow keys step through the run if it has the focus, and otherwise through the lessons.
+function turnByKey(event) {
+  const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
+  if (!by || event.altKey || event.ctrlKey || event.metaKey || event.shiftKey) return;
+  if ($("#guide").hidden || event.target.closest("#run")) return;
+
+  event.preventDefault();
+  turn(by);
+}
+
 // ---- Faults on the timeline
 
 // The axis is piecewise linear. Its knots are pairs of nanoseconds and a percentage of the width.
@@ -374,7 +463,7 @@ $("#download").onclick = () => {
 };
 $("#add").onclick = openDialog;
 $("#run").onclick = (event) => {
-  if (!event.target.matches(".lanes .lane:not(.account) .room")) return;
+  if ($("#controls").hidden || !event.target.matches(".lanes .lane:not(.account) .room")) return;
   $("#target").value = event.target.parentElement.dataset.who;
   $("#at").value = timeAt(event);
   openDialog();
@@ -383,10 +472,16 @@ $("#target").onchange = showKinds;
 $("#cancel").onclick = () => $("dialog").close();
 $("dialog form").onsubmit = () => set("fault", `{${$("#kind").value},${targetRole()}="${$("#target").value}",at="${Number($("#at").value)}ms"}`);
 addEventListener("resize", fitTimeline);
-addEventListener("hashchange", () => update(readUrl()));
+$("#back").onclick = () => turn(-1);
+$("#next").onclick = () => turn(1) || $("#leave").click();
+document.addEventListener("keydown", turnByKey);
+
+for (const lesson of LESSONS.filter(({ isRemedy }) => !isRemedy)) {
+  $("#contents").appendChild(element("li")).append(element("a", { href: `#guide=${lesson.name}`, textContent: heading(lesson) }));
+}
 
 const { scenarios } = await ask("scenarios").catch((error) => {
-  finish(error.message);
+  finish(error.message, true);
   throw error;
 });
 for (const { family, title, name } of [...scenarios, { family: "Your own", title: "Your own file", name: "" }]) {
@@ -396,4 +491,8 @@ for (const { family, title, name } of [...scenarios, { family: "Your own", title
   }
   $("#scenario").lastChild.append(element("option", { textContent: title, value: name, disabled: !name }));
 }
-update(readUrl());
+// Nothing is chosen until a run is shown, which a mistyped link prevents.
+$("#family").selectedIndex = $("#scenario").selectedIndex = -1;
+
+addEventListener("hashchange", followUrl);
+followUrl();

@@ -1,7 +1,7 @@
 //! The playground as one file, in a browser that is offline. Run `crates/playground/build` first.
 
 use super::controls::search;
-use super::{Browser, DONE_TWICE, LAPTOP, Page, UPHELD, browser, serve};
+use super::{Browser, DONE_TWICE, LAPTOP, Page, UPHELD, browser, feedback, guide, serve};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -50,10 +50,8 @@ fn open_online(url: &str) -> Page {
     page
 }
 
-/// Loads the page anew.
 fn follow(page: &mut Page, link: &str) {
-    page.0.visit("about:blank", LAPTOP);
-    page.0.visit(link, LAPTOP);
+    page.load(link, LAPTOP);
 }
 
 fn last_answer(page: &mut Page) -> Value {
@@ -63,7 +61,7 @@ fn last_answer(page: &mut Page) -> Value {
 #[test]
 #[ignore = "long: playground; needs chromium"]
 fn a_counterexample_found_offline_opens_from_its_link_in_both_forms() {
-    assert!(path().metadata().unwrap().len() < 2_000_000);
+    assert!(path().metadata().unwrap().len() < 1_500_000);
     let mut page = open(&[]);
     page.get("#drift", "focus()");
     page.press(&["ArrowRight"; 5]);
@@ -141,6 +139,25 @@ fn the_controls_and_released_urls_work() {
     super::reload_and_download(&mut page);
     super::add_move_and_remove_faults(&mut page);
     super::open_released_urls(&mut page, &url());
+}
+
+#[test]
+#[ignore = "long: playground; needs chromium"]
+fn the_guided_path_works() {
+    let mut page = open(&[]);
+    guide::read_every_lesson(&mut page, &url(), LAPTOP);
+    guide::read_every_lesson(&mut page, &url(), super::PHONE);
+    guide::use_keyboard_and_history(&mut page, &url());
+    assert_eq!(page.0.ask("blocked"), json!([]));
+}
+
+#[test]
+#[ignore = "long: playground; needs chromium"]
+fn errors_waits_and_verdicts_are_in_sight() {
+    let mut page = open(&[]);
+    feedback::check_the_verdict_on_a_phone(&mut page, &url());
+    feedback::follow_mistyped_links(&mut page, &url());
+    feedback::wait_for_a_run(&mut page, &url());
 }
 
 #[test]

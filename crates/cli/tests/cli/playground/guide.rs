@@ -1,0 +1,243 @@
+//! "Start here": each lesson is true of its run, and the path can be followed by any means.
+
+use super::{DONE_TWICE, Device, LAPTOP, PHONE, Page, UPHELD, on_the_server};
+
+const TWO_HOLDERS: &str = "Two clients held the lock at the same time";
+
+struct Lesson {
+    name: &'static str,
+    /// The headline of the verdicts.
+    verdict: &'static str,
+    /// Words of the step at which the run opens.
+    caption: &'static str,
+    /// What the lesson says, and the words of the run or of its file that confirm it.
+    facts: &'static [(&'static str, &'static str)],
+}
+
+#[rustfmt::skip]
+const LESSONS: [Lesson; 16] = [
+    Lesson { name: "lock", verdict: UPHELD, caption: "b asks all five masters for the lock: held by a", facts: &[
+        ("M1 to M5 have the key of a", "a asks all five masters for the lock: all grant it"),
+        ("the payment is already made", "b reads the status of the payment: already paid"),
+    ] },
+    Lesson { name: "split-vote", verdict: UPHELD, caption: "No quorum: b rolls back", facts: &[
+        ("some requests are delayed", "requests from b to M1, M2 and M3 are delayed"),
+        ("a gets three votes of five", "a asks all five masters for the lock: M1, M2 and M3 grant it; M4 and M5 have granted it to b"),
+        ("and holds the lock", "a acquires the lock"),
+        ("b gets two", "b asks all five masters for the lock: M4 and M5 grant it"),
+        ("tries again", "b tries"),
+    ] },
+    Lesson { name: "majorities", verdict: UPHELD, caption: "M4 and M5 grant it; M3 has granted it to a", facts: &[
+        ("a reaches only M1, M2 and M3", "a is cut off from M4 and M5"),
+        ("b only M3, M4 and M5", "b is cut off from M1 and M2"),
+    ] },
+    Lesson { name: "validity", verdict: UPHELD, caption: "a detects that it has lost the lock", facts: &[
+        ("TTL, here 1 s", "TTL of 1 s"),
+        ("Keys expire", "a's key expires on all five masters."),
+        ("a is cut off and cannot", "a fails to extend the lock"),
+        ("at most 988 ms", "a acquires the lock, valid until 988 ms"),
+        ("before b gets in", "b acquires the lock"),
+    ] },
+    Lesson { name: "a1", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
+        ("three masters", "b asks all three masters"),
+        ("a lists M1 twice", r#"masters = ["M1", "M1", "M2"]"#),
+        ("Cut off from M2", "a is cut off from M2"),
+        ("it extends its lock", "a extends the lock"),
+        ("The key on M2 expires", "a's key expires on M2"),
+        ("b gets M2 and M3", "M2 and M3 grant it; M1 has granted it to a"),
+    ] },
+    Lesson { name: "a1-remedy", verdict: UPHELD, caption: "No quorum: b rolls back", facts: &[
+        ("a real quorum, M1 and M3", "M1 and M3 have granted it to a"),
+        ("b gets only M2", "b asks all three masters for the lock: M2 grants it;"),
+    ] },
+    Lesson { name: "a2", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
+        ("M3, the shared master", "a asks all five masters for the lock: M1, M2 and M3 grant it"),
+        ("restarts empty", "M3 is back up and has lost all data"),
+        ("grants b its third vote", "b asks all five masters for the lock: M3, M4 and M5 grant it"),
+    ] },
+    Lesson { name: "a2-remedy", verdict: UPHELD, caption: "b asks M1, M2, M4 and M5 for the lock", facts: &[
+        ("M3 restarts empty", "M3 is back up and has lost all data"),
+        ("may not vote", "too few masters can vote"),
+        ("b gets only M4 and M5", "for the lock: M4 and M5 grant it"),
+    ] },
+    Lesson { name: "a3", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
+        ("M3 jumps a minute ahead, so the key of a expires", "M3 is stepped forward by 60 s, losing the key of a"),
+        ("M3 grants b its third vote", "b asks all five masters for the lock: M3, M4 and M5 grant it"),
+    ] },
+    Lesson { name: "a3-remedy", verdict: UPHELD, caption: "a detects that it has lost the lock", facts: &[
+        ("M3 catches up by running 0.5% fast", r#"drift = ["0%", "0%", "0.5%""#),
+        ("denies b", "M3 has granted it to a"),
+        ("It keeps the key", "gives up on the payment: M1, M2 and M3 delete the key"),
+    ] },
+    Lesson { name: "a4", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
+        ("run 5% fast", r#"drift = "5%""#),
+        ("The keys expire while a still relies on them", "a's key expires on all five masters while a still relies on it"),
+    ] },
+    Lesson { name: "a4-remedy", verdict: UPHELD, caption: "a detects that it has lost the lock", facts: &[
+        ("run 0.9% fast", r#"drift = "0.9%""#),
+        ("the masters still have its keys", "gives up on the payment: all five masters delete the key"),
+        ("does b get the lock", "b acquires the lock"),
+    ] },
+    Lesson { name: "a5", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
+        ("suspended for 3 s", "The host of a is suspended for 3 s"),
+        ("its clock stops", "By its own clock, a holds the lock until 3,988 ms"),
+        ("The keys expire", "a's key expires on all five masters"),
+    ] },
+    Lesson { name: "a5-remedy", verdict: UPHELD, caption: "a belatedly detects that it has lost the lock", facts: &[
+        ("a wakes up", "The host of a resumes"),
+        ("abandons its work", "a reads the status of the payment: already paid"),
+    ] },
+    Lesson { name: "a6", verdict: DONE_TWICE, caption: "a charges the account for the payment again", facts: &[
+        ("a checks its lock", "a checks its lock for the last time"),
+        ("paused for 10 s", "a is paused for 10 s"),
+        ("b, which charges the account", "b finds its lock still valid and charges the account"),
+    ] },
+    Lesson { name: "a6-remedy", verdict: UPHELD, caption: "a is rejected by the account", facts: &[
+        ("token 2 from b", "b acquires the lock with fencing token 2"),
+        ("token 1 from a", "a acquires the lock with fencing token 1"),
+    ] },
+];
+
+#[test]
+#[ignore = "needs chromium"]
+fn every_lesson_is_true_of_its_run_and_fits_a_laptop() {
+    on_the_server(|page, url| read_every_lesson(page, url, LAPTOP));
+}
+
+#[test]
+#[ignore = "long; needs chromium"]
+fn every_lesson_fits_a_phone() {
+    on_the_server(|page, url| read_every_lesson(page, url, PHONE));
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn the_path_follows_the_keyboard_and_the_history() {
+    on_the_server(use_keyboard_and_history);
+}
+
+/// Waits for the lesson with this number, counted from 1.
+fn arrives_at(page: &mut Page, number: usize) {
+    let position = format!("{number} of {}", LESSONS.len());
+    page.waits_for("#position", &position);
+    assert_eq!(page.get("#position", "innerText"), position);
+
+    let fragment = format!("#guide={}", LESSONS[number - 1].name);
+    assert_eq!(page.0.ask("location.hash"), fragment);
+}
+
+pub(super) fn read_every_lesson(page: &mut Page, url: &str, device: Device) {
+    page.load(url, device);
+    page.shows("h1", "Five masters and a paused holder");
+    assert!(page.is_in_sight("#start"));
+    page.drag("#start", 0.5, 0.0);
+
+    for (index, lesson) in LESSONS.iter().enumerate() {
+        arrives_at(page, index + 1);
+        page.photograph(&format!("{}-{}", device.name, lesson.name));
+        compare_with_the_run(page, lesson);
+
+        for query in ["#next", "#lesson", "#result", "#picture", "#told"] {
+            assert!(page.is_in_sight(query), "{query} of {}", lesson.name);
+        }
+        assert_eq!(page.get("html", "scrollWidth"), device.width);
+        page.drag("#next", 0.5, 0.0);
+    }
+
+    // The path ends in the playground, with the last run.
+    page.waits_for("body", "Is it always safe?");
+    page.shows("h1", "A paused holder, with fencing");
+    assert_eq!(page.get("#guide", "hidden"), true);
+}
+
+fn compare_with_the_run(page: &mut Page, lesson: &Lesson) {
+    let mut read = |query, member| page.get(query, member).as_str().unwrap().to_owned();
+    let text = read("#lesson", "innerText");
+    let run = read("#details .caption", "textContent")
+        + &read("#steps", "textContent")
+        + &read("#toml", "value");
+    let assumption = read("#details dd", "firstChild.textContent");
+    let meaning = read("#details dd", "lastChild.textContent");
+
+    page.shows("#result", lesson.verdict);
+    page.shows("#told", lesson.caption);
+    for (said, shown) in lesson.facts {
+        assert!(text.contains(said), "{said}: {text}");
+        assert!(run.contains(shown), "{said}: {run}");
+    }
+
+    let says_two_holders = text.to_lowercase().contains("both hold");
+    assert_eq!(says_two_holders, lesson.verdict == TWO_HOLDERS, "{text}");
+
+    // A red run breaks the assumption in the heading, which has the glossary's words.
+    if lesson.verdict != UPHELD {
+        let (label, meaning) = meaning.split_once(": ").unwrap();
+        assert!(text.starts_with(label) && text.contains(meaning), "{text}");
+        assert!(assumption.starts_with(&format!("{label} is violated")));
+        return;
+    }
+
+    // In a green one these claims were tested, not merely unbroken.
+    let upheld =
+        "querySelectorAll('.upheld code').values().map((code) => code.textContent).toArray()";
+    let upheld = page.get(".claims", upheld);
+    for claim in ["one-holder", "once"] {
+        let is_upheld = upheld.as_array().unwrap().contains(&claim.into());
+        assert!(is_upheld, "{claim} in {}", lesson.name);
+    }
+}
+
+pub(super) fn use_keyboard_and_history(page: &mut Page, url: &str) {
+    page.load(url, LAPTOP);
+    page.shows("#result", DONE_TWICE);
+    page.press(&["Tab", "Enter"]);
+    arrives_at(page, 1);
+    assert_eq!(page.get("#back", "ariaDisabled"), "true");
+
+    // There is nothing before the first lesson, and Next keeps the focus.
+    for (key, number) in [
+        ("ArrowLeft", 1),
+        ("Enter", 2),
+        (" ", 3),
+        ("ArrowRight", 4),
+        ("ArrowLeft", 3),
+    ] {
+        page.press(&[key]);
+        arrives_at(page, number);
+    }
+    page.get("#back", "focus()");
+    page.press(&["Enter"]);
+    arrives_at(page, 2);
+
+    // Within the run the arrows move through its steps, and a click adds no fault.
+    page.drag("[data-who=M2] .room", 0.99, 0.0);
+    assert_eq!(page.get("dialog", "open"), false);
+    page.shows("#told", "Step 4 of");
+    page.press(&["ArrowRight"]);
+    page.shows("#told", "Step 5 of");
+    arrives_at(page, 2);
+
+    for (moves, number) in [(-1, 3), (-1, 4), (1, 3), (-4, 1)] {
+        page.0.ask(&format!("history.go({moves})"));
+        arrives_at(page, number);
+    }
+    page.0.ask("history.back()");
+    page.waits_for("body", "Is it always safe?");
+    page.shows("h1", "Five masters and a paused holder");
+    assert!(page.is_in_sight("#start"));
+
+    // A lesson has a link, and the reader can experiment with its run and return.
+    page.load(&format!("{url}#guide=a2-remedy"), LAPTOP);
+    arrives_at(page, 8);
+    page.shows("#contents [aria-current=true]", "A2");
+    page.get("#leave", "click()");
+    page.waits_for("body", "Is it always safe?");
+    page.get("#restarts", "click()");
+    page.shows("#result", TWO_HOLDERS);
+    page.0.ask("history.back()");
+    page.waits_for("body", "Remedy for A2");
+    page.shows("#result", UPHELD);
+
+    page.get("#contents li:last-child a", "click()");
+    arrives_at(page, 15);
+}
