@@ -118,31 +118,24 @@ impl Guard {
     /// Finds out whether `period` or a later one is recorded for this lock.
     ///
     /// # Errors
-    /// As [`Guard::begin_period`](crate::Guard::begin_period). On PostgreSQL it fails as bad input.
+    /// As [`Guard::begin_period`](crate::Guard::begin_period) of its backend.
     ///
     /// # Cancel safety
     /// As [`Guard::begin_period`](crate::Guard::begin_period).
     pub async fn begin_period(&self, period: Period) -> Result<PeriodState, Error> {
-        match self {
-            Self::Redlock(guard) => guard.begin_period(period).await,
-            #[cfg(feature = "postgres")]
-            Self::Postgres(_) => Err(super::no_periods()),
-        }
+        either!(self, guard => guard.begin_period(period).await)
     }
 
     /// Records `period` as done.
     ///
     /// # Errors
-    /// As [`Guard::complete_period`](crate::Guard::complete_period). On PostgreSQL it fails as bad input.
+    /// As [`Guard::complete_period`](crate::Guard::complete_period) of its backend. On
+    /// PostgreSQL, the lock must still be held.
     ///
     /// # Cancel safety
     /// As [`Guard::complete_period`](crate::Guard::complete_period).
     pub async fn complete_period(&self, period: Period) -> Result<(), Error> {
-        match self {
-            Self::Redlock(guard) => guard.complete_period(period).await,
-            #[cfg(feature = "postgres")]
-            Self::Postgres(_) => Err(super::no_periods()),
-        }
+        either!(self, guard => guard.complete_period(period).await)
     }
 
     /// The slot of a permit, counted from zero.

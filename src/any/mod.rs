@@ -45,8 +45,3 @@ mod request;
 pub use guard::{Guard, Held};
 pub use handle::Locks;
 pub use request::Lock;
-
-#[cfg(feature = "postgres")]
-fn no_periods() -> crate::Error {
-    crate::Error::bad_input(crate::postgres::unsupported("once per period"))
-}

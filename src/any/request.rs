@@ -164,7 +164,7 @@ impl Lock {
     /// As [`while_held`](Self::while_held), but skips work that was completed in this `period`.
     ///
     /// # Errors
-    /// As [`Lock::while_held_once`](crate::Lock::while_held_once). On PostgreSQL it fails as bad input.
+    /// As [`Lock::while_held_once`](crate::Lock::while_held_once) of its backend.
     ///
     /// # Cancel safety
     /// As [`while_held`](Self::while_held).
@@ -183,14 +183,17 @@ impl Lock {
                     .await
             }
             #[cfg(feature = "postgres")]
-            Self::Postgres(_) => Err(super::no_periods()),
+            Self::Postgres(lock) => {
+                lock.while_held_once(period, |held| work(Held::Postgres(held)))
+                    .await
+            }
         }
     }
 
     /// As [`try_run`](Self::try_run), but skips work that was completed in this `period`.
     ///
     /// # Errors
-    /// As [`Lock::run_once`](crate::Lock::run_once). On PostgreSQL it fails as bad input.
+    /// As [`Lock::run_once`](crate::Lock::run_once) of its backend.
     ///
     /// # Cancel safety
     /// As [`run`](Self::run).
@@ -210,14 +213,17 @@ impl Lock {
                     .await
             }
             #[cfg(feature = "postgres")]
-            Self::Postgres(_) => Err(RunError::NotAcquired(super::no_periods()).into()),
+            Self::Postgres(lock) => {
+                lock.run_once(period, |held| work(Held::Postgres(held)))
+                    .await
+            }
         }
     }
 
     /// Acquires the lock and finds out whether its job is due in `period`.
     ///
     /// # Errors
-    /// As [`Lock::acquire_if_due`](crate::Lock::acquire_if_due). On PostgreSQL it fails as bad input.
+    /// As [`Lock::acquire_if_due`](crate::Lock::acquire_if_due) of its backend.
     ///
     /// # Cancel safety
     /// As [`Lock::acquire_if_due`](crate::Lock::acquire_if_due).
@@ -225,23 +231,19 @@ impl Lock {
         match self {
             Self::Redlock(lock) => Ok(lock.acquire_if_due(period).await?.map(Guard::Redlock)),
             #[cfg(feature = "postgres")]
-            Self::Postgres(_) => Err(super::no_periods()),
+            Self::Postgres(lock) => Ok(lock.acquire_if_due(period).await?.map(Guard::Postgres)),
         }
     }
 
     /// Deletes the job's record, and returns the start of the period that was recorded.
     ///
     /// # Errors
-    /// As [`Lock::forget_period`](crate::Lock::forget_period). On PostgreSQL it fails as bad input.
+    /// As [`Lock::forget_period`](crate::Lock::forget_period) of its backend.
     ///
     /// # Cancel safety
     /// If the future is dropped, the record may still be deleted.
     pub async fn forget_period(self) -> Result<Option<SystemTime>, Error> {
-        match self {
-            Self::Redlock(lock) => lock.forget_period().await,
-            #[cfg(feature = "postgres")]
-            Self::Postgres(_) => Err(super::no_periods()),
-        }
+        either!(self, lock => lock.forget_period().await)
     }
 }
 

@@ -4,6 +4,7 @@
 
 use super::executor::wait;
 use super::guard::{Guard, Held};
+use crate::lock::{finish_job, finish_period};
 use crate::{Error, Job, Period, PeriodRun, RunError};
 use std::time::{Duration, SystemTime};
 
@@ -150,7 +151,7 @@ impl Lock {
         };
 
         let result = run_while_held(&guard, work).map_err(|error| guard.explain(error))?;
-        wait(guard.guard.finish_job(period, may_repeat, result))
+        wait(finish_job(&guard.guard, period, may_repeat, result))
     }
 
     /// As [`try_run`](Self::try_run), once per period; see [`Lock::run_once`](crate::Lock::run_once).
@@ -168,7 +169,7 @@ impl Lock {
             return Ok(None);
         };
         let output = RunError::flatten(resources, run_while_held(&guard, work))?;
-        wait(guard.guard.finish_period(period, may_repeat, output)).map(Some)
+        wait(finish_period(&guard.guard, period, may_repeat, output)).map(Some)
     }
 
     /// As [`Lock::acquire_if_due`](crate::Lock::acquire_if_due).

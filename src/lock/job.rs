@@ -1,4 +1,4 @@
-//! Sequences a job that runs once per period: an ordinary lock, and a record that outlives it.
+//! A job that runs once per period on Redis: an ordinary lock, and a record that outlives it.
 //!
 //! Invariants:
 //! 1. A job is reported as due only if its lock is still held after the check.
@@ -7,9 +7,10 @@
 
 use super::guard::Guard;
 use super::held::Held;
+use super::job_steps::{JobGuard, check_job, run_job, try_run_job};
 use super::period::{Period, PeriodState, recorded_start};
 use super::request::Lock;
-use super::run::{RunError, run_while_held};
+use super::run::RunError;
 use crate::answer::Answer;
 use crate::engine::{Core, period_replies};
 use crate::error::{Error, ErrorKind};
@@ -60,7 +61,7 @@ pub struct PeriodRun<T> {
     /// Whether the job may have run before, because the period's state was
     /// [unknown](PeriodState::Unknown).
     pub may_repeat: bool,
-    /// Why no quorum confirmed the record, if so. Another client may then run the job again.
+    /// Why the record was not confirmed, if so. Another client may then run the job again.
     pub record_error: Option<Error>,
 }
 
@@ -105,13 +106,8 @@ impl Lock {
         F: FnOnce(Held) -> Fut,
         Fut: Future<Output = Result<T, E>>,
     {
-        let Job::Due { guard, may_repeat } = self.acquire_if_due(period).await? else {
-            return Ok(Ok(None));
-        };
-
-        let outcome = run_while_held(&guard, || work(guard.held())).await;
-        let result = outcome.map_err(|error| guard.view.explain(error))?;
-        guard.finish_job(period, may_repeat, result).await
+        let job = self.acquire_if_due(period).await?;
+        run_job(job, period, |guard| work(guard.held())).await
     }
 
     /// As [`while_held_once`](Self::while_held_once), but converts the lock's error to the work's
@@ -133,19 +129,9 @@ impl Lock {
         Fut: Future<Output = Result<T, E>>,
         E: From<RunError<T>>,
     {
-        let resources = self.resources().clone();
         let job = self.acquire_if_due(period).await;
-        let Job::Due { guard, may_repeat } = job.map_err(RunError::NotAcquired)? else {
-            return Ok(None);
-        };
-        let output = RunError::flatten(
-            resources,
-            run_while_held(&guard, || work(guard.held())).await,
-        )?;
-        guard
-            .finish_period(period, may_repeat, output)
-            .await
-            .map(Some)
+        let job = job.map_err(RunError::NotAcquired)?;
+        try_run_job(job, period, |guard| work(guard.held())).await
     }
 
     /// Acquires the lock and checks `period`: the first half of
@@ -161,24 +147,13 @@ impl Lock {
     /// Dropping the future releases in the background. An at-most-once period may still be recorded.
     pub async fn acquire_if_due(self, period: Period) -> Result<Job, Error> {
         self.check_periodic()?;
-        let guard = match self.clone().acquire().await {
-            Ok(guard) => guard,
+        match self.clone().acquire().await {
+            Ok(guard) => check_job(guard, period).await,
             Err(error) if error.is_held() && self.is_recorded(period).await? => {
-                return Ok(Job::Done { released: None });
+                Ok(Job::Done { released: None })
             }
-            Err(error) => return Err(error),
-        };
-        let state = guard.begin_period(period).await?;
-        if state == PeriodState::Done {
-            drop(guard.release().await);
-            return Ok(Job::Done {
-                released: Some(guard),
-            });
+            Err(error) => Err(error),
         }
-        Ok(Job::Due {
-            guard,
-            may_repeat: state == PeriodState::Unknown,
-        })
     }
 
     /// Deletes the job's record under its lock, so that the job is due again. That also ends the
@@ -298,45 +273,6 @@ impl Guard {
         Err(self.period_error(results, consequence))
     }
 
-    /// Records the period if the work's `result` is a success, and releases in any case.
-    pub(crate) async fn finish_job<T, E>(
-        &self,
-        period: Period,
-        may_repeat: bool,
-        result: Result<T, E>,
-    ) -> Result<Result<Option<PeriodRun<T>>, E>, Error> {
-        let record_error = match result.is_ok() {
-            true => self.complete_period(period).await.err(),
-            false => None,
-        };
-
-        let released = self.release().await;
-        let result = RunError::judge(released, result).map_err(|error| self.view.explain(error))?;
-        Ok(result.map(|output| {
-            Some(PeriodRun {
-                output,
-                may_repeat,
-                record_error,
-            })
-        }))
-    }
-
-    /// Records the period of work that has succeeded, and releases.
-    pub(crate) async fn finish_period<T, E: From<RunError<T>>>(
-        &self,
-        period: Period,
-        may_repeat: bool,
-        output: T,
-    ) -> Result<PeriodRun<T>, E> {
-        let record_error = self.complete_period(period).await.err();
-        Ok(PeriodRun {
-            output: RunError::judge(self.release().await, output)
-                .map_err(|error| error.convert::<E>(self.view.names().clone()))?,
-            may_repeat,
-            record_error,
-        })
-    }
-
     fn key(&self) -> Key {
         self.state().claim.keys.first().into()
     }
@@ -355,6 +291,24 @@ impl Guard {
             Err(fault) => Answer::Failed(fault),
         });
         failure(core, self.view.names(), answers.collect(), consequence)
+    }
+}
+
+impl JobGuard for Guard {
+    async fn begin_period(&self, period: Period) -> Result<PeriodState, Error> {
+        self.begin_period(period).await
+    }
+
+    async fn complete_period(&self, period: Period) -> Result<(), Error> {
+        self.complete_period(period).await
+    }
+
+    fn names(&self) -> Keys {
+        self.view.names().clone()
+    }
+
+    fn explain<T>(&self, error: RunError<T>) -> Error {
+        self.view.explain(error)
     }
 }
 

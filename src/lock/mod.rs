@@ -18,6 +18,7 @@ mod engine_tests;
 mod environment;
 mod fence;
 mod job;
+mod job_steps;
 mod nesting;
 mod owner;
 mod parts;
@@ -40,9 +41,14 @@ pub use guard::{Guard, Released};
 pub use handle::Redlock;
 pub use held::Held;
 pub use job::{Job, PeriodRun};
+#[cfg(feature = "postgres")]
+pub(crate) use job_steps::{JobGuard, check_job, run_job, try_run_job};
+pub(crate) use job_steps::{finish_job, finish_period};
 pub use maintenance::Restarts;
 pub use owner::Owner;
 pub use parts::Parts;
+#[cfg(feature = "postgres")]
+pub(crate) use period::recorded_start;
 pub use period::{Period, PeriodState};
 pub use request::Lock;
 pub use run::RunError;

@@ -17,9 +17,9 @@ use std::time::{Duration, SystemTime};
 /// For days, weeks and months in a time zone, use `Schedule`, from the feature `calendar`.
 #[derive(Clone, Copy, Debug, Eq)]
 pub struct Period {
-    pub(super) start: PeriodStart,
+    pub(crate) start: PeriodStart,
     next_start: ServerTime,
-    pub(super) at_most_once: bool,
+    pub(crate) at_most_once: bool,
 }
 
 /// Periods of different lengths are equal if they start together, since their records are.
@@ -102,6 +102,15 @@ impl Period {
     pub fn next_start(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.next_start.as_millis().min(MAX_DATE_MS))
     }
+
+    /// Whether the `recorded` start is that of this period, or of a later one.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn is_done_by(&self, recorded: Option<SystemTime>) -> bool {
+        let lowest = Duration::from_millis(self.start.lowest_record().as_millis());
+        let since_epoch =
+            recorded.and_then(|start| start.duration_since(SystemTime::UNIX_EPOCH).ok());
+        since_epoch.is_some_and(|start| start >= lowest)
+    }
 }
 
 /// Whether a job is due in a period; returned by [`Guard::begin_period`].
@@ -117,7 +126,7 @@ pub enum PeriodState {
 }
 
 /// Parses a stored record.
-pub(super) fn recorded_start(record: &[u8]) -> Option<SystemTime> {
+pub(crate) fn recorded_start(record: &[u8]) -> Option<SystemTime> {
     let millis = str::from_utf8(record).ok()?.parse().ok()?;
     (millis <= MAX_DATE_MS).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(millis))
 }

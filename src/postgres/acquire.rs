@@ -7,6 +7,7 @@ use super::fault::{is_permanent, with_timeout};
 use super::guard::Guard;
 use super::key::{Key, LABEL_PREFIX, LockId, ServerKey};
 use super::locked;
+use super::periods::Lookups;
 use super::places::{Place, Successor};
 use super::pool::Pool;
 use super::session::RESPONSE_TIMEOUT;
@@ -47,6 +48,7 @@ const NESTED_READ: &str = "this reader is behind a writer, which waits for a rea
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) pool: Arc<Pool>,
+    pub(super) periods: Arc<Lookups>,
     pub(super) key: Key,
     pub(super) shared: bool,
     /// An option that was set through [`any`](crate::any), and is refused.

@@ -9,6 +9,7 @@ use std::error::Error;
 use std::io;
 use std::iter::successors;
 use std::time::Duration;
+use tokio_postgres::error::SqlState;
 
 /// Errors that only their text identifies: the text, the kind, and the remedy.
 const BY_TEXT: [(&str, FaultKind, &str); 9] = [
@@ -100,6 +101,14 @@ pub(super) fn from_postgres(error: tokio_postgres::Error) -> Fault {
             .map_or(FaultKind::Protocol, io_kind),
     };
     Fault::with_detail(kind, text)
+}
+
+/// As [`from_postgres`], for a statement under our own `statement_timeout`.
+pub(super) fn from_limited_statement(error: tokio_postgres::Error) -> Fault {
+    match error.code() {
+        Some(&SqlState::QUERY_CANCELED) => Fault::new(FaultKind::Timeout),
+        _ => from_postgres(error),
+    }
 }
 
 pub(super) fn from_io(error: io::Error) -> Fault {

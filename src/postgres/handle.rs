@@ -7,6 +7,7 @@ use super::libpq::config::Settings;
 use super::libpq::connect::Connector;
 use super::libpq::transport::{Handshake, Socket};
 use super::libpq::worker::Worker;
+use super::periods::Lookups;
 use super::pool::Pool;
 use super::quarantine::Quarantine;
 use super::request::Lock;
@@ -20,7 +21,7 @@ use crate::master::Keys;
 use crate::telemetry::Stats;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::sync::OnceCell;
 use tokio_postgres::NoTls;
 use tokio_postgres::config::SslMode;
@@ -33,6 +34,7 @@ use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 #[derive(Clone, Debug)]
 pub struct Locks {
     pool: Arc<Pool>,
+    periods: Arc<Lookups>,
 }
 
 impl Locks {
@@ -75,7 +77,11 @@ impl Locks {
     ///
     /// Nothing is sent until the request is [run](Lock::run) or [acquired](Lock::acquire).
     pub fn lock(&self, key: impl Into<Key>) -> Lock {
-        Lock::new(Arc::clone(&self.pool), key.into())
+        Lock::new(
+            Arc::clone(&self.pool),
+            Arc::clone(&self.periods),
+            key.into(),
+        )
     }
 
     /// Lists the sessions that hold a lock; there can be several if it is shared.
@@ -94,6 +100,29 @@ impl Locks {
         key.check(&pool.prefix).map_err(Error::bad_input)?;
         let holders = pool.holders(key.on_server(&pool.prefix).id).await;
         holders.map_err(|fault| pool.error(&Keys::One(key.resource()), Answer::Failed(fault)))
+    }
+
+    /// Returns the start of the last period that is [recorded](Lock::while_held_once) for a lock.
+    ///
+    /// It does not take the lock. A missing table means that nothing is recorded.
+    ///
+    /// # Errors
+    /// - [`BadInput`](crate::ErrorKind::BadInput): an invalid name.
+    /// - [`Unreachable`](crate::ErrorKind::Unreachable): the server did not respond, or the role may
+    ///   not read the table.
+    /// - [`Closed`](crate::ErrorKind::Closed): the handle was closed.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn last_period(&self, key: impl Into<Key>) -> Result<Option<SystemTime>, Error> {
+        let pool = &self.pool;
+        let key = key.into();
+        pool.check_open()?;
+        key.check(&pool.prefix).map_err(Error::bad_input)?;
+
+        let id = key.on_server(&pool.prefix).id;
+        let recorded = self.periods.last_period(pool, id).await;
+        recorded.map_err(|fault| pool.error(&Keys::One(key.resource()), Answer::Failed(fault)))
     }
 
     /// Returns the counters of this handle and its clones.
@@ -276,7 +305,10 @@ impl Builder {
             }
             Err(_) => {}
         }
-        Ok(Locks { pool })
+        Ok(Locks {
+            pool,
+            periods: Arc::default(),
+        })
     }
 
     fn handshake(&mut self, settings: &Settings) -> Result<Box<dyn Handshake>, String> {

@@ -29,6 +29,9 @@
 //! notified before that, unless [`Guard::loss_may_be_late`]. "Ways to get two holders", in the
 //! repository's `docs/guarantees.md`, lists every case.
 //!
+//! A job that runs [once per period](Lock::while_held_once) is recorded in a table. A restore or a
+//! failover to a lagging standby can lose that record, and the job then runs again.
+//!
 //! Names map to the same numbers as in sqlx's `PgAdvisoryLock`. [`Key::number`] returns the number
 //! for other clients to pass to `pg_advisory_lock`.
 //!
@@ -40,6 +43,7 @@ mod acquire;
 pub mod barriers;
 mod callers;
 mod cleanups;
+mod commit;
 mod fault;
 mod fence;
 #[cfg(any(test, fuzzing))]
@@ -50,6 +54,7 @@ mod key;
 mod libpq;
 mod limit;
 mod logins;
+mod periods;
 mod places;
 mod pool;
 mod quarantine;

@@ -4,6 +4,7 @@ use super::acquire::Request;
 use super::callers::Caller;
 use super::guard::{Guard, Held};
 use super::key::Key;
+use super::periods::Lookups;
 use super::pool::Pool;
 use crate::error::Error;
 use crate::lock::{OnRefusal, RunError, run_under};
@@ -16,12 +17,13 @@ use std::time::Duration;
 /// By default the lock is exclusive and the request waits indefinitely.
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until it is run or acquired"]
-pub struct Lock(Request);
+pub struct Lock(pub(super) Request);
 
 impl Lock {
-    pub(super) fn new(pool: Arc<Pool>, key: Key) -> Self {
+    pub(super) fn new(pool: Arc<Pool>, periods: Arc<Lookups>, key: Key) -> Self {
         Self(Request {
             pool,
+            periods,
             key,
             shared: false,
             unsupported: None,

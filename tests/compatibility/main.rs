@@ -1,4 +1,5 @@
-//! Data written by release e15418e opens unchanged, as do the fence namespaces of 8a0c2b7.
+//! Data written by release e15418e opens unchanged, as do the fence namespaces of 8a0c2b7
+//! and the PostgreSQL periods of 0.1.5.
 //!
 //! The fixtures are frozen. They were written by these tests, compiled against the release and run with
 //! `QUORUMLOCK_RECORD=1`. The command's side, and later releases, are in
@@ -11,16 +12,17 @@ mod dump;
 mod support;
 
 use quorumlock::guarded::{self, Proof};
-use quorumlock::postgres::Locks;
 use quorumlock::postgres::barriers::{self, Once, Refused};
 use quorumlock::postgres::tokio_postgres::{self, Client, NoTls};
-use quorumlock::{Fence, Membership, Parts, Redlock, Released};
+use quorumlock::postgres::{Key, Locks};
+use quorumlock::{Fence, Job, Membership, Parts, Period, Redlock, Released};
 use quorumlock_masters::{Fleet, MARKER, Postgres, Server, Shift};
 use redis::aio::MultiplexedConnection;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
-use support::{completes, eventually, secs};
+use std::time::SystemTime;
+use support::{completes, eventually, ms, secs};
 
 /// The restore note of `job`: it records that a restarted master has had that fencing counter
 /// restored.
@@ -195,8 +197,12 @@ async fn record_barriers() -> String {
         .unwrap();
     let first = barriers::commit_once(transaction, "payment", "100", "receipt").await;
     assert_eq!(first.unwrap(), Once::First);
+    dump_database(database.url())
+}
+
+fn dump_database(url: &str) -> String {
     let dump = Command::new("pg_dump")
-        .args(["--inserts", "--no-owner", database.url()])
+        .args(["--inserts", "--no-owner", url])
         .output()
         .unwrap();
     assert!(dump.status.success(), "{dump:?}");
@@ -259,6 +265,47 @@ async fn a_fence_namespace_keeps_its_token() {
             assert_eq!(result.err().map(|error| error.seen()), seen.map(Some));
         }
         barriers::install(&mut client).await.unwrap();
+    }
+}
+
+/// A name, a number and a pair, each with the start of its recorded period.
+fn recorded_jobs() -> [(Key, SystemTime); 3] {
+    let start = |millis| SystemTime::UNIX_EPOCH + ms(millis);
+    [
+        ("nightly".into(), start(1_772_334_000_000)),
+        ((-42).into(), start(1_772_334_000_001)),
+        ((7, -42).into(), start(0)),
+    ]
+}
+
+async fn is_due(locks: &Locks, key: &Key, start: SystemTime) -> bool {
+    let period = Period::at(start, ms(1), ms(0)).unwrap().at_most_once();
+    let job = locks.lock(key).acquire_if_due(period).await.unwrap();
+    matches!(job, Job::Due { .. })
+}
+
+async fn record_periods() -> String {
+    let database = Postgres::shared().database();
+    let locks = Locks::connect(database.url()).await.unwrap();
+    for (key, start) in recorded_jobs() {
+        assert!(is_due(&locks, &key, start).await);
+    }
+    dump_database(database.url())
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn recorded_periods_stay_done_and_the_next_ones_are_due() {
+    let sql = fixture("periods.sql", record_periods()).await;
+    let database = Postgres::shared().database();
+    let loader = postgres_client(database.url()).await;
+    loader.batch_execute(&sql).await.unwrap();
+
+    let locks = Locks::connect(database.url()).await.unwrap();
+    for (key, start) in recorded_jobs() {
+        assert_eq!(locks.last_period(&key).await.unwrap(), Some(start));
+        assert!(!is_due(&locks, &key, start).await);
+        assert!(is_due(&locks, &key, start + ms(1)).await);
     }
 }
 

@@ -18,6 +18,7 @@ mod logins;
 mod loss;
 mod operations;
 mod partition;
+mod periods;
 mod pool;
 mod poolers;
 mod refused;

@@ -5,10 +5,11 @@ use crate::support::{completes, eventually, secs};
 use quorumlock::postgres::Locks;
 use quorumlock_masters::{Close, Postgres, Relay};
 
-const LOCKS: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
-const COMMITS: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+pub(crate) const LOCKS: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
+pub(crate) const COMMITS: &str =
+    "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
 
-fn without_its_standby() -> Postgres {
+pub(crate) fn without_its_standby() -> Postgres {
     let server = Postgres::builder()
         .setting("wal_level", "replica")
         .setting("max_wal_senders", "1");
@@ -24,7 +25,7 @@ fn standby_is_removed(server: &Postgres) {
     server.sql(reset).unwrap();
 }
 
-async fn reaches(server: &Postgres, query: &str, count: &str) {
+pub(crate) async fn reaches(server: &Postgres, query: &str, count: &str) {
     let reached = eventually(secs(10), || server.sql(query).unwrap() == count).await;
     assert!(reached, "never {count}: {query}");
 }

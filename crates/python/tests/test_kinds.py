@@ -57,8 +57,8 @@ def run_under(request):
 
 
 @pytest.mark.parametrize("at_most_once", [False, True])
-def test_failed_job_runs_again_unless_at_most_once(redlock, key, run_under, at_most_once):
-    lock = redlock.lock(key, at_most_once=at_most_once, **TODAY)
+def test_failed_job_runs_again_unless_at_most_once(either, key, run_under, at_most_once):
+    lock = either.lock(key, at_most_once=at_most_once, **TODAY)
     with pytest.raises(ZeroDivisionError):
         run_under(lock, lambda: 1 / 0)
     if not at_most_once:
@@ -69,8 +69,8 @@ def test_failed_job_runs_again_unless_at_most_once(redlock, key, run_under, at_m
         lock.acquire()
 
 
-def test_one_lock_object_serves_later_periods(redlock, key):
-    job = redlock.lock(key, once_per=0.05)(lambda: time.sleep(0.1) or "ran")
+def test_one_lock_object_serves_later_periods(either, key):
+    job = either.lock(key, once_per=0.05)(lambda: time.sleep(0.1) or "ran")
     assert [job(), job()] == ["ran", "ran"]
 
 

@@ -266,12 +266,10 @@ def test_postgres_refuses_what_needs_redis(database, key):
             client.lock("a", watchdog=False).acquire,
             client.lock("a", permits=2).acquire,
             client.lock("a", label="me").acquire,
-            client.lock(key, once_per=60).__enter__,
             client.election("a").campaign("me").acquire,
             client.election("a").observe().__next__,
             lambda: client.holder("a"),
             lambda: client.status("a"),
-            lambda: client.forget("a"),
             lambda: held.extend(1),
         ):
             with pytest.raises(ValueError, match="PostgreSQL"):

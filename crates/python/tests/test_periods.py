@@ -45,11 +45,19 @@ def test_forgotten_job_is_due_again(memory):
         memory.forget("k")
 
 
-def test_finished_job_is_done_while_another_host_checks(redlock, fleet, key):
-    with redlock.lock(key, **TODAY):
+def test_forget_returns_the_recorded_start(either, key):
+    job = either.lock(key, **TODAY)(lambda: "ran")
+    assert (either.forget(key), job()) == (None, "ran")
+    start = asyncio.run(either.forget_async(key))
+    assert start.timestamp() % 86_400 == TODAY["offset"]
+    assert job() == "ran"
+
+
+def test_finished_job_is_done_while_another_host_checks(either, urls, key):
+    with either.lock(key, **TODAY):
         pass
-    with Redlock(fleet.urls) as other, other.lock(key):
-        with pytest.raises(AlreadyDone), redlock.lock(key, wait=0, **TODAY):
+    with Redlock(urls) as other, other.lock(key):
+        with pytest.raises(AlreadyDone), either.lock(key, wait=0, **TODAY):
             pass
 
 

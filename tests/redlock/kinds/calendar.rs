@@ -180,27 +180,6 @@ fn unclear_schedules_are_refused() {
 }
 
 /// Two zones an hour apart stand in for two versions of one zone's rules.
-#[tokio::test]
-async fn hosts_whose_zone_rules_differ_run_a_job_once_per_day() {
-    let (_fleet, one, other) = super::two_clients().await;
-    for at_most_once in [false, true] {
-        for (day, zones) in [
-            (10, ["Denver", "Vancouver"]),
-            (11, ["Vancouver", "Denver"]),
-            (12, ["Denver", "Vancouver"]),
-        ] {
-            let now = time(&format!("2024-01-{day}T12:00:00Z"));
-            for (host, zone, expected) in [(&one, zones[0], true), (&other, zones[1], false)] {
-                let schedule = Schedule::daily().time_zone(format!("America/{zone}"));
-                let period = schedule.at(now).unwrap();
-                let period = [period, period.at_most_once()][usize::from(at_most_once)];
-                let ran = runs(host.lock(at_most_once.to_string()), period).await;
-                assert_eq!(ran.unwrap(), expected, "{zone}, day {day}");
-            }
-        }
-    }
-}
-
 /// The other host's day may have begun an hour earlier, and its record have been lost since.
 #[tokio::test]
 async fn a_restart_shortly_before_a_zones_midnight_counts_against_the_day() {

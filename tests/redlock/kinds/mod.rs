@@ -4,6 +4,7 @@
 mod calendar;
 mod hot;
 mod period;
+mod period_backends;
 mod permits;
 mod shared;
 mod status;
@@ -128,10 +129,6 @@ async fn postgres_shares_locks_and_refuses_the_other_kinds_by_name() {
     assert_eq!(
         bad_input(locks.lock("a").permits(2).acquire().await),
         refused("a semaphore")
-    );
-    assert_eq!(
-        bad_input(runs(locks.lock("a"), day(1)).await),
-        refused("once per period")
     );
 }
 

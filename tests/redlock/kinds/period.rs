@@ -1,57 +1,16 @@
-//! Periodic jobs: failures, clocks, and masters that lose the record.
+//! Periodic jobs on Redis masters that fail, or lose the record.
 
 use super::{DAY, day, runs, two_clients};
 use crate::fixture::{GENEROUS, paused};
 use crate::support::{await_admission, completes, connect_all, ms, secs};
-use quorumlock::{ErrorKind, Job, Period, PeriodState, Redlock, RunError, any, blocking};
+use quorumlock::{ErrorKind, Period, PeriodState, Redlock, RunError, blocking};
 use quorumlock_masters::Fleet;
-use std::error::Error;
 use std::io;
 use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
 /// The key that records the last period in which `job` ran.
 const RECORD: &str = "quorumlock:done:job";
-
-#[tokio::test]
-async fn a_failed_job_runs_again_unless_it_is_at_most_once() {
-    let (_fleet, one, other) = two_clients().await;
-    for (period, again) in [(day(1), true), (day(2).at_most_once(), false)] {
-        let failed = one.lock("job").run_once(period, async |_| {
-            Err::<(), Box<dyn Error>>("disk full".into())
-        });
-        assert_eq!(failed.await.unwrap_err().to_string(), "disk full");
-        assert_eq!(runs(other.lock("job"), period).await.unwrap(), again);
-        assert!(!runs(one.lock("job"), period).await.unwrap());
-    }
-}
-
-#[tokio::test]
-async fn hosts_on_both_sides_of_a_boundary_run_once() {
-    let (_fleet, one, _) = two_clients().await;
-    let boundary = day(9).start();
-    for (clock, expected) in [
-        (boundary - secs(5), true),
-        (boundary, false),
-        (boundary + secs(600), false),
-    ] {
-        let period = Period::at(clock, DAY, secs(0)).unwrap();
-        assert_eq!(runs(one.lock("job"), period).await.unwrap(), expected);
-    }
-}
-
-#[tokio::test]
-async fn a_host_with_a_wrong_date_records_nothing() {
-    let (fleet, one, _) = two_clients().await;
-    let error = runs(one.lock("job"), day(99_000).at_most_once())
-        .await
-        .unwrap_err();
-    assert!(
-        error.is_bad_configuration() && error.to_string().contains("clock is ahead"),
-        "{error}"
-    );
-    assert!(fleet.holders(RECORD).is_empty());
-}
 
 #[tokio::test]
 async fn the_last_copy_of_a_record_is_honoured_and_spread() {
@@ -133,19 +92,6 @@ async fn a_client_that_pauses_during_the_check_does_not_start_the_job() {
 }
 
 #[tokio::test]
-async fn a_recorded_period_is_done_even_if_the_lock_is_held() {
-    let (_fleet, one, other) = two_clients().await;
-    assert!(runs(one.lock("job"), day(1)).await.unwrap());
-    let _checking = one.lock("job").acquire().await.unwrap();
-    for wait in [ms(0), ms(300)] {
-        let check = |period| other.lock("job").wait(wait).acquire_if_due(period);
-        let done = check(day(1)).await.unwrap();
-        assert!(matches!(done, Job::Done { released: None, .. }));
-        assert!(check(day(2)).await.unwrap_err().is_held());
-    }
-}
-
-#[tokio::test]
 async fn a_hung_master_is_not_awaited_when_the_others_decide() {
     let fleet = Fleet::start(3);
     let patient = || {
@@ -170,13 +116,9 @@ async fn a_hung_master_is_not_awaited_when_the_others_decide() {
 }
 
 #[tokio::test]
-async fn a_record_is_forgotten_only_under_the_lock_and_on_every_master() {
+async fn a_record_is_forgotten_on_every_master() {
     let (fleet, one, other) = two_clients().await;
     assert!(runs(one.lock("job"), day(1)).await.unwrap());
-    let running = one.lock("job").acquire().await.unwrap();
-    let refused = other.lock("job").wait(ms(0)).forget_period().await;
-    assert!(refused.unwrap_err().is_held());
-    drop(running);
     fleet.assert_key_on_all(RECORD, GENEROUS);
     let forget = || other.lock("job").forget_period();
     assert_eq!(forget().await.unwrap(), Some(day(1).start()));
@@ -184,22 +126,6 @@ async fn a_record_is_forgotten_only_under_the_lock_and_on_every_master() {
     assert_eq!(forget().await.unwrap(), None);
     fleet[2].kill();
     assert!(forget().await.unwrap_err().is_unreachable());
-}
-
-#[tokio::test]
-async fn work_with_its_own_error_type_is_recorded_only_if_it_succeeds() {
-    let (_fleet, one, other) = two_clients().await;
-    let fail = async |_| Err::<u8, _>(io::Error::other("disk full"));
-    let failed = one.lock("job").while_held_once(day(1), fail).await;
-    assert_eq!(failed.unwrap().unwrap_err().to_string(), "disk full");
-
-    let mut outputs = Vec::new();
-    for _ in 0..2 {
-        let lock = any::Lock::from(other.lock("job"));
-        let run = lock.while_held_once(day(1), async |_| io::Result::Ok(7));
-        outputs.push(run.await.unwrap().unwrap().map(|run| run.output));
-    }
-    assert_eq!(outputs, [Some(7), None]);
 }
 
 #[test]
