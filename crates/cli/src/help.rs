@@ -237,7 +237,8 @@ With --json it prints one value per line, adding held_for_ms and saw_begin
 may be more locks).
 
 With a postgres:// URL, the verdict is free, held or, during the quarantine
-after a restart, unknown. sessions lists the holders: [{pid, application_name}].";
+after a restart, unknown. sessions lists the holders: [{pid, application_name}].
+last_period and unreadable are as above.";
 
 pub(crate) const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -260,6 +261,8 @@ this loss.
 If no master has been admitted, as when all clients use --restarts off, it
 deletes the record and admits none. Emptied masters look the same. If their
 clients use --restarts strict, pass that too, or the job may still be refused.
+
+With a postgres:// URL, it deletes the job's row. A restart loses none there.
 
 With --json: {resource, forgotten}, which is {start, date} or null.";
 

@@ -25,8 +25,8 @@ pub(crate) const DEFAULT_MAX_TTL: Duration = Duration::from_secs(60);
 const NO_MASTERS: &str = "no masters were given: use --masters redis://HOST:PORT,… (QUORUMLOCK_MASTERS) or --masters-file \
     (QUORUMLOCK_MASTERS_FILE)\n  hint: for temporary local masters, run eval \"$(quorumlock masters start)\"";
 
-const ONLY_RUN: &str = "postgres:// supports only `run` and `status`: an advisory lock ends with its session, so another \
-    process cannot extend or release it";
+const ONLY_RUN: &str = "postgres:// supports only `run`, `status` and `forget`: an advisory lock ends with its session, so \
+    another process cannot extend or release it";
 
 /// What every subcommand that talks to masters needs.
 pub(crate) struct Settings {

@@ -67,7 +67,7 @@ pub(crate) struct Periodic {
     /// Record the period first, so that not even a crash repeats COMMAND
     ///
     /// Neither does a failure. Exits with 69 if too many masters have restarted in this period to tell
-    /// whether COMMAND has run.
+    /// whether COMMAND has run, or if the record is not confirmed.
     #[arg(long, requires = "once_per", conflicts_with_all = ["shared", "permits"], help_heading = PERIODIC)]
     pub(crate) at_most_once: bool,
 }

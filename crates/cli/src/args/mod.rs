@@ -48,8 +48,8 @@ pub(crate) fn definition() -> clap::Command {
 pub(crate) struct Globals {
     /// The masters, separated by commas, semicolons or spaces [variable: QUORUMLOCK_MASTERS]
     ///
-    /// `redis://`, `rediss://` (TLS), `valkey://` or `unix://` URLs, HOST:PORT, or one `postgres://` URL, for `run`
-    /// and `status`. An empty entry is refused. Prefer the variable or --masters-file for URLs with passwords: a
+    /// `redis://`, `rediss://` (TLS), `valkey://` or `unix://` URLs, HOST:PORT, or one `postgres://` URL, for `run`,
+    /// `status` and `forget`. An empty entry is refused. Prefer the variable or --masters-file for URLs with passwords: a
     /// command line can be read by others on the host.
     ///
     /// A primary with R replicas is one master: `redis://HOST:PORT?replicas=R`,

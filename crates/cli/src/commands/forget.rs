@@ -20,6 +20,11 @@ pub(crate) async fn forget(
     waiting: &Waiting,
 ) -> Result<Exit, Failure> {
     let resource = settings::resource(args.resource.name())?;
+    #[cfg(feature = "postgres")]
+    if settings.postgres()?.is_some() {
+        return forget_on_postgres(settings, &resource, waiting).await;
+    }
+
     let delete = async |redlock: &Redlock| {
         let lock = redlock.lock(&resource).into();
         Ok(answer(
@@ -44,6 +49,25 @@ pub(crate) async fn forget(
         skip,
     )
     .await
+}
+
+#[cfg(feature = "postgres")]
+async fn forget_on_postgres(
+    settings: &Settings,
+    resource: &[u8],
+    waiting: &Waiting,
+) -> Result<Exit, Failure> {
+    let delete = async || {
+        let locks = crate::locks::connect(settings, waiting, false).await?;
+        let forgotten = waiting
+            .perform(locks.lock(resource), Lock::forget_period)
+            .await;
+        crate::session::close_any(&locks).await;
+        Ok(answer(resource, forgotten?))
+    };
+
+    // A signal needs no cleanup, since the lock ends with this process.
+    crate::session::run_unconnected(settings, delete).await
 }
 
 fn answer(resource: &[u8], start: Option<SystemTime>) -> Answer {

@@ -1,4 +1,6 @@
-//! `quorumlock status` of a PostgreSQL server: which sessions hold a lock there.
+//! `quorumlock status` of a PostgreSQL server: which sessions hold a lock there, and its last period.
+
+use std::time::SystemTime;
 
 use quorumlock::postgres::{Holder, Key};
 use quorumlock::{Answer as Reply, Error, Fault, FaultKind};
@@ -9,8 +11,12 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::locks::{ONLY_ONE, server};
 use crate::render::Answer;
+use crate::sanitize::redact;
 use crate::settings::Settings;
-use crate::{names, settings};
+use crate::{dates, names, settings};
+
+/// The start of the last recorded period. An error here does not affect the verdict or the exit status.
+type LastPeriod = Result<Option<SystemTime>, Error>;
 
 pub(crate) async fn holders(
     url: &str,
@@ -35,17 +41,22 @@ pub(crate) async fn holders(
     let mut exit = Exit::Done;
     for name in args.resources() {
         let resource = settings::resource(name)?;
-        let found = locks.holders(Key::from(&*resource)).await;
-        if let Some(fault) = found.as_ref().err().and_then(quarantine) {
-            texts.push(format!("{}: unknown: {fault}", names::show(&resource)));
-            values.push(to_json(&resource, "unknown", &[]));
-            exit = Exit::Unavailable;
-            continue;
-        }
-        let found = found?;
-        let verdict = if found.is_empty() { "free" } else { "held" };
-        texts.push(describe(&resource, &found));
-        values.push(to_json(&resource, verdict, &found));
+        let (verdict, text, found) = match locks.holders(Key::from(&*resource)).await {
+            Ok(found) if found.is_empty() => ("free", "free".to_owned(), found),
+            Ok(found) => ("held", describe_holders(&found), found),
+            Err(error) => match fault_of(&error) {
+                Some(fault) if fault.kind() == FaultKind::Quarantined => {
+                    exit = Exit::Unavailable;
+                    ("unknown", format!("unknown: {fault}"), Vec::new())
+                }
+                _ => return Err(error.into()),
+            },
+        };
+
+        let last_period = locks.last_period(Key::from(&*resource)).await;
+        let name = names::show(&resource);
+        texts.push(format!("{name}: {text}{}", describe_period(&last_period)));
+        values.push(to_json(&resource, verdict, &found, &last_period));
     }
     Ok(Answer {
         text: texts.join("\n"),
@@ -54,34 +65,45 @@ pub(crate) async fn holders(
     })
 }
 
-fn quarantine(error: &Error) -> Option<&Fault> {
+fn fault_of(error: &Error) -> Option<&Fault> {
     match error.masters().first()?.answer() {
-        Reply::Failed(fault) if fault.kind() == FaultKind::Quarantined => Some(fault),
+        Reply::Failed(fault) => Some(fault),
         _ => None,
     }
 }
 
-fn describe(resource: &[u8], found: &[Holder]) -> String {
+fn describe_holders(found: &[Holder]) -> String {
     let session = |holder: &Holder| {
         let name = names::show(holder.application_name().as_bytes());
         format!("session {} ({name})", holder.pid())
     };
-    let state = match found {
-        [] => "free".to_owned(),
-        found => format!(
-            "held by {}",
-            found.iter().map(session).collect::<Vec<_>>().join(", ")
-        ),
-    };
-    format!("{}: {state}", names::show(resource))
+    let sessions: Vec<String> = found.iter().map(session).collect();
+    format!("held by {}", sessions.join(", "))
 }
 
-fn to_json(resource: &[u8], verdict: &str, found: &[Holder]) -> Value {
+/// A further line, unless nothing is recorded.
+fn describe_period(last_period: &LastPeriod) -> String {
+    match last_period {
+        Ok(None) => String::new(),
+        Ok(Some(start)) => format!("\n  last recorded period: from {}", dates::show(*start)),
+        Err(error) => {
+            let cause = fault_of(error).map_or_else(|| error.to_string(), Fault::to_string);
+            format!("\n  cannot read last period: {}", redact(&cause))
+        }
+    }
+}
+
+fn to_json(resource: &[u8], verdict: &str, found: &[Holder], last_period: &LastPeriod) -> Value {
     let mut json = Map::new();
     names::put(&mut json, "resource", resource);
     json.insert("verdict".to_owned(), json!(verdict));
     let session = |holder: &Holder| json!({"pid": holder.pid(), "application_name": holder.application_name()});
     let sessions: Vec<Value> = found.iter().map(session).collect();
     json.insert("sessions".to_owned(), json!(sessions));
+
+    let start = last_period.as_ref().ok().copied().flatten();
+    let unreadable = last_period.is_err().then_some("last_period");
+    json.insert("last_period".to_owned(), json!(start.map(dates::period)));
+    json.insert("unreadable".to_owned(), json!(unreadable.as_slice()));
     Value::Object(json)
 }

@@ -102,7 +102,6 @@ impl Plan {
             .unwrap_or(settings.max_ttl().map_or(TTL, |longest| longest.min(TTL)));
         let grace = grace(ttl, args.grace)?;
         locks::check_redis_only(settings, "--permits", args.sharing.permits.is_some())?;
-        locks::check_redis_only(settings, "--once-per", args.periodic.once_per.is_some())?;
         let path = std::env::var_os("PATH");
         let program = program::find(&args.command, path.as_deref())
             .map_err(|missing| cannot_run(missing, args.command.first()))?;
@@ -221,18 +220,23 @@ async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure>
         Ok(Some(guard)) => match plan.fit_to(&guard) {
             Ok(()) => {
                 let began = waiting.began();
-                hold(&guard, &plan, settings, &mut signals, &caller, began).await
+                hold(
+                    &guard,
+                    &locks,
+                    &plan,
+                    settings,
+                    &mut signals,
+                    &caller,
+                    began,
+                )
+                .await
             }
             Err(failure) => Err(failure),
         },
         Ok(None) => {
             let waited = Instant::now().since(waiting.began());
-            Ok(skipped(
-                Report::new(&plan.resource, plan.job, waited),
-                &plan,
-                settings,
-            )
-            .await)
+            let report = Report::new(&plan.resource, plan.job, waited);
+            Ok(skipped(report, &locks, &plan, settings).await)
         }
         Err(failure) => Err(failure.with_conflict_exit(plan.args.conflict_exit)),
     };
@@ -293,6 +297,7 @@ async fn cancelled(signals: &mut Signals, caller: &mut Caller, waiting: &Waiting
 /// Runs COMMAND while the guard holds, then releases.
 async fn hold(
     guard: &Guard,
+    locks: &Locks,
     plan: &Plan,
     settings: &Settings,
     signals: &mut Signals,
@@ -355,7 +360,7 @@ async fn hold(
         ));
     }
     if job.is_some_and(|job| job.skipped) {
-        return Ok(skipped(report, plan, settings).await);
+        return Ok(skipped(report, locks, plan, settings).await);
     }
     conclude(report, ending, plan)
 }
@@ -393,7 +398,7 @@ async fn run_command(
     supervise::supervise(guard, plan, environment, signals, caller).await
 }
 
-async fn skipped(mut report: Report, plan: &Plan, settings: &Settings) -> Report {
+async fn skipped(mut report: Report, locks: &Locks, plan: &Plan, settings: &Settings) -> Report {
     (report.exit, report.outcome) = (Exit::Done, Outcome::Skipped);
     if !plan.args.wait.quiet {
         let name = crate::names::show(&plan.resource);
@@ -403,7 +408,7 @@ async fn skipped(mut report: Report, plan: &Plan, settings: &Settings) -> Report
         } else {
             "has already run in this period, or a later period is recorded"
         };
-        let start = period::read_record(settings, &plan.resource).await;
+        let start = period::read_record(locks, settings, &plan.resource).await;
         let start = start.map_or_else(|| "an unknown time".to_owned(), crate::dates::show);
         report.messages.push(format!(
             "skipped: \"{name}\" {what}. The recorded period starts at {start}"

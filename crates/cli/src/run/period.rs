@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quorumlock::any::Guard;
+use quorumlock::any::{Guard, Locks};
 use quorumlock::{Job, Period};
 use serde_json::{Value, json};
 
@@ -114,11 +114,28 @@ impl PeriodReport {
     }
 }
 
-/// The latest start that is recorded for a name on the first quorum to answer, for a message.
-///
-/// The library's check says only whether there is a record, and its `status` waits for a hung master.
-pub(super) async fn read_record(settings: &Settings, resource: &[u8]) -> Option<SystemTime> {
-    const LIMIT: Duration = Duration::from_secs(1);
+/// How long a skipped run spends on reading the record for its message.
+const LIMIT: Duration = Duration::from_secs(1);
+
+/// The latest start that is recorded for a name, for a message. The library's check says only
+/// whether there is a record.
+pub(super) async fn read_record(
+    locks: &Locks,
+    settings: &Settings,
+    resource: &[u8],
+) -> Option<SystemTime> {
+    match locks {
+        #[cfg(feature = "postgres")]
+        Locks::Postgres(postgres) => {
+            let read = tokio::time::timeout(LIMIT, postgres.last_period(resource));
+            read.await.ok()?.ok()?
+        }
+        _ => read_from_masters(settings, resource).await,
+    }
+}
+
+/// Asks the first quorum that answers, since the library's `status` waits for a hung master.
+async fn read_from_masters(settings: &Settings, resource: &[u8]) -> Option<SystemTime> {
     /// The year 10000 in Unix milliseconds, which cannot be shown as a date.
     const TOO_LATE: u64 = 253_402_300_800_000;
     let key = [

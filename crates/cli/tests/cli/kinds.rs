@@ -257,11 +257,6 @@ fn bad_options_are_refused_before_connecting() {
             "--permits 2",
             "--permits cannot be used with PostgreSQL",
         ),
-        (
-            "postgres",
-            "--once-per 1d",
-            "--once-per cannot be used with PostgreSQL",
-        ),
     ] {
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let said = output(on_urls(&[url]), run(&format!("a -n {options}"), &["true"]));

@@ -32,6 +32,7 @@ mod periods;
 mod playground;
 mod postgres;
 mod postgres_env;
+mod postgres_periods;
 mod process_groups;
 mod published;
 mod recovery;
