@@ -22,14 +22,16 @@ async fn after_a_loss_or_a_release_nothing_is_sent() {
     let server = server.start().unwrap();
     let locks = Locks::connect(server.url()).await.unwrap();
 
-    let released = locks.lock("a").acquire().await.unwrap();
-    released.release().await.unwrap();
     let terminated = locks.lock("b").acquire().await.unwrap();
     server.sql(END_HOLDERS).unwrap();
     completes(terminated.lost()).await;
     let expired = locks.lock("c").ttl(secs(1)).max_hold(ms(0)).acquire();
     let expired = expired.await.unwrap();
     completes(expired.lost()).await;
+
+    // This one comes last, so that its session stays open.
+    let released = locks.lock("a").acquire().await.unwrap();
+    released.release().await.unwrap();
 
     for guard in [released, terminated, expired] {
         let error = guard.complete_period(day(1)).await.unwrap_err();

@@ -4,8 +4,8 @@
 mod faults;
 mod roles;
 
-use crate::locks;
-use crate::support::{ms, secs};
+use crate::support::{eventually, ms, secs};
+use crate::{client, locks};
 use quorumlock::postgres::{Key, Lock, Locks};
 use quorumlock::{Error, Job, Period};
 use quorumlock_masters::Postgres;
@@ -92,17 +92,23 @@ async fn twenty_hosts_with_a_job_each_start_at_once_without_the_table() {
     let hosts = JoinSet::from_iter(hosts).join_all().await;
     let hosts = Vec::from_iter(hosts.into_iter().map(Result::unwrap));
 
-    for removal in [
-        "DROP TABLE quorumlock_jobs.periods",
-        "DROP SCHEMA quorumlock_jobs CASCADE",
-        "SELECT",
-    ] {
+    // A creation that is rolled back holds up all hosts, and then lets them race. The second time,
+    // only the table is missing.
+    let administrator = client(database.url()).await;
+    let blocked = "SELECT count(*) FROM pg_stat_activity \
+        WHERE datname = current_database() AND wait_event = 'transactionid'";
+    for object in ["SCHEMA quorumlock_jobs", "TABLE quorumlock_jobs.periods ()"] {
+        let creation = format!("BEGIN; CREATE {object}");
+        administrator.batch_execute(&creation).await.unwrap();
         let jobs = hosts.iter().zip(0_i64..);
-        let jobs = jobs.map(|(host, job)| runs(host.lock(job), day(1)));
-        for ran in JoinSet::from_iter(jobs).join_all().await {
+        let jobs = JoinSet::from_iter(jobs.map(|(host, job)| runs(host.lock(job), day(1))));
+        assert!(eventually(secs(10), || database.sql(blocked).unwrap() == "20").await);
+
+        administrator.batch_execute("ROLLBACK").await.unwrap();
+        for ran in jobs.join_all().await {
             assert!(ran.unwrap());
         }
-        database.sql(removal).unwrap();
+        database.sql("DROP TABLE quorumlock_jobs.periods").unwrap();
     }
 }
 
