@@ -27,7 +27,7 @@ impl Lock {
     /// `period` or a later one is recorded; see [`Lock::while_held_once`](crate::Lock::while_held_once).
     ///
     /// Each lock leaves one permanent row in `quorumlock_jobs.periods`. The first use creates that
-    /// table if the role may.
+    /// table if the role may, unless the database has a publication `FOR ALL TABLES`.
     ///
     /// # Errors
     /// The outer error is the lock's, as in [`while_held`](Self::while_held) and
@@ -130,8 +130,8 @@ impl Guard {
     /// # Errors
     /// - [`BadInput`](crate::ErrorKind::BadInput): the lock is shared.
     /// - [`BadConfiguration`](crate::ErrorKind::BadConfiguration): the session is read-only, the
-    ///   period starts more than 90 s ahead of the server's clock, or the role may not create or use
-    ///   the table. The message then has the SQL for an administrator.
+    ///   period starts more than 90 s ahead of the server's clock, or the table cannot be created or
+    ///   used. The message then has the SQL for an administrator.
     /// - [`Unreachable`](crate::ErrorKind::Unreachable): a statement failed or took too long, or a
     ///   synchronous standby did not confirm the record. An at-most-once period may be recorded.
     /// - [`Lost`](crate::ErrorKind::Lost): the lock was lost or released, before or during the check.

@@ -123,7 +123,7 @@ impl Record {
         // Hosts that start together race to create the table, and all but one get an error. So it
         // counts only if the table is still missing.
         if survey.lacks_table {
-            let created = self.commit(&survey.creation()).await;
+            let created = self.create_table(&survey).await;
             (survey, recorded) = self.read().await?;
             if survey.lacks_table {
                 created?;
@@ -138,6 +138,11 @@ impl Record {
             return Err(Fault::with_detail(FaultKind::ClockSkew, detail));
         }
         Ok(Some(table::upsert(self.state.id, period.start)))
+    }
+
+    async fn create_table(&self, survey: &Survey) -> Result<(), Fault> {
+        table::check_unpublished(&self.state.session, self.limit()?).await?;
+        self.commit(&survey.creation()).await.map(drop)
     }
 
     async fn read(&mut self) -> Result<(Survey, Option<SystemTime>), Fault> {
@@ -193,7 +198,7 @@ impl Record {
         }
 
         let misconfiguration = match fault.kind() {
-            FaultKind::NoPermission => Some(format!(
+            FaultKind::NoPermission | FaultKind::BadSetting => Some(format!(
                 "once per period needs the table {TABLE}; an administrator can run:\n    {}",
                 table::setup(&self.role).join("\n    ")
             )),
@@ -204,6 +209,18 @@ impl Record {
             )),
             FaultKind::ClockSkew => Some("this host's clock is ahead of the server's".to_owned()),
             _ => None,
+        };
+
+        // This limit has no setting of its own, and a table lock is the likely cause.
+        let fault = match fault.kind() {
+            FaultKind::Timeout => Fault::with_detail(
+                FaultKind::Timeout,
+                format!(
+                    "a statement may take half of the lock's remaining validity; \
+                     hint: look for a session that has locked {TABLE}, or raise the TTL"
+                ),
+            ),
+            _ => fault,
         };
 
         let answer = MasterAnswer::lone(&state.pool.address, Answer::Failed(fault));

@@ -6,7 +6,7 @@
 use crate::lock::recorded_start;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::commit::RESULT;
-use crate::postgres::fault::{from_limited_statement, from_postgres};
+use crate::postgres::fault::{bad_setting, from_limited_statement, from_postgres};
 use crate::postgres::key::{LABEL_PREFIX, LockId};
 use crate::postgres::session::Session;
 use crate::quorum::{PeriodStart, ServerTime};
@@ -67,6 +67,22 @@ impl Survey {
             false => format!("CREATE SCHEMA {SCHEMA}; "),
         };
         format!("{schema}CREATE TABLE {TABLE} ({COLUMNS}); SELECT 1")
+    }
+}
+
+/// Fails if logical replication would publish a new table. A subscriber that lacks it stops at its
+/// first row, for all tables.
+pub(super) async fn check_unpublished(session: &Session, limit: Duration) -> Result<(), Fault> {
+    let sql = "SELECT 1 FROM pg_catalog.pg_publication WHERE puballtables";
+    match first_value(session, sql, limit).await {
+        Ok(Some(_)) => Err(bad_setting(
+            "the database has a publication FOR ALL TABLES, and a new table would stop each \
+             subscriber that lacks it; hint: create the table on the subscribers first"
+                .to_owned(),
+        )),
+        // A hardened server may deny the catalog.
+        Err(fault) if fault.kind() != FaultKind::NoPermission => Err(fault),
+        _ => Ok(()),
     }
 }
 

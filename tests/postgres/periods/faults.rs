@@ -76,6 +76,8 @@ async fn a_table_that_is_locked_costs_the_check_but_not_the_lock() {
         let guard = locks.lock("job").ttl(secs(6)).acquire().await.unwrap();
         let error = guard.begin_period(day(2)).await.unwrap_err();
         assert!(error.is_unreachable(), "{error}");
+        let hint = "has locked quorumlock_jobs.periods";
+        assert!(error.to_string().contains(hint), "{error}");
 
         administrator.batch_execute("ROLLBACK").await.unwrap();
         assert_eq!(guard.begin_period(day(2)).await.unwrap(), PeriodState::Due);

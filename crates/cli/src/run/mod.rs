@@ -213,7 +213,7 @@ async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure>
     };
     let acquired = tokio::select! {
         acquired = acquire(&mut plan, &locks, &waiting) => acquired.map_err(Failure::from),
-        why = cancelled(&mut signals, &mut caller, &waiting) => Err(why),
+        why = cancelled(&mut signals, &mut caller, &waiting) => Err(mention_record(why, &plan, &locks)),
     };
     let labelled = plan.args.label.is_some() && acquired.is_ok();
     let result = match acquired {
@@ -245,6 +245,19 @@ async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure>
         crate::holder::warn_if_unrecorded(redlock);
     }
     name_forget(result, &plan)
+}
+
+/// Warns if a cancellation has interrupted the check of `--at-most-once`, which follows the acquisition.
+/// Its write may have reached the server.
+fn mention_record(cancellation: Failure, plan: &Plan, locks: &Locks) -> Failure {
+    let is_at_most_once = plan.job.is_some_and(|job| job.at_most_once);
+    if !is_at_most_once || locks.stats().acquired == 0 {
+        return cancellation;
+    }
+
+    cancellation.adding(
+        "\n  note: the job did not run, but its period may be recorded; check `quorumlock status`",
+    )
 }
 
 /// Says how to repeat a job that `--at-most-once` has recorded and that did not succeed.

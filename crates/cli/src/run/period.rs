@@ -18,7 +18,7 @@ use crate::{dates, direct, render};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeriodReport {
     pub(super) period: Period,
-    at_most_once: bool,
+    pub(super) at_most_once: bool,
     may_repeat: bool,
     /// The period was recorded before this run.
     pub(super) skipped: bool,

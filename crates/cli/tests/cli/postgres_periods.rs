@@ -172,3 +172,70 @@ fn a_role_that_cannot_write_runs_no_job_and_keeps_its_status() {
     assert_eq!(refused.expect(2).out, "");
     assert!(refused.err.contains("read-only"), "{refused:?}");
 }
+
+#[test]
+#[ignore = "needs postgres"]
+fn a_signal_during_an_at_most_once_commit_says_that_the_period_may_be_recorded() {
+    let server = Postgres::builder()
+        .setting("wal_level", "replica")
+        .setting("max_wal_senders", "1");
+    let server = server.start().unwrap();
+    job(&server.url(), &period(1), "true").expect(0);
+    let absent_standby = "ALTER SYSTEM SET synchronous_standby_names = 'berlin'";
+    server.sql(absent_standby).unwrap();
+    server.restart();
+
+    let options = format!("{} --at-most-once", period(2));
+    let start_until = |wait_event: &str| {
+        let host = Running::start(on_urls(&[server.url()]), run(&options, &["echo", "ran"]));
+        let query = format!("SELECT 1 FROM pg_stat_activity WHERE wait_event = '{wait_event}'");
+        assert!(eventually(WAIT_LIMIT, || server.sql(&query).unwrap() == "1"));
+        host
+    };
+    let committing = start_until("SyncRep");
+    let waiting = start_until("advisory");
+
+    // A host that only waited for the lock has sent no record.
+    for (host, may_be_recorded) in [(waiting, false), (committing, true)] {
+        host.signal(Signal::TERM);
+        let said = host.end();
+        assert_eq!(said.out, "");
+        assert!(said.err.contains("interrupted by signal"), "{said:?}");
+        let warns = said.err.contains("may be recorded");
+        assert_eq!(warns, may_be_recorded, "{said:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs postgres"]
+fn no_job_creates_a_table_that_would_stop_logical_replication() {
+    let database = Postgres::shared().database();
+    let url = database.url();
+    let publish = "CREATE PUBLICATION everything FOR ALL TABLES";
+    database.sql(publish).unwrap();
+
+    let refused = job(url, &period(1), "echo ran");
+    assert_eq!(refused.expect(2).out, "");
+    assert!(refused.err.contains("subscribers first"), "{refused:?}");
+    let schema = "SELECT to_regnamespace('quorumlock_jobs') IS NOT NULL";
+    assert_eq!(database.sql(schema).unwrap(), "f");
+
+    let sql = refused.err.lines().filter(|line| line.ends_with(';'));
+    database.sql(&sql.collect::<String>()).unwrap();
+    assert_eq!(job(url, &period(1), "echo ran").expect(0).out, "ran\n");
+}
+
+#[test]
+#[ignore = "needs postgres"]
+fn a_narrower_publication_or_a_hidden_catalog_does_not_prevent_the_table() {
+    let server = Postgres::start();
+    let setup = "CREATE USER app; GRANT CREATE ON DATABASE postgres TO app; \
+        CREATE TABLE orders (); CREATE PUBLICATION orders FOR TABLE orders";
+    let hide = "DROP SCHEMA quorumlock_jobs CASCADE; REVOKE SELECT ON pg_publication FROM PUBLIC";
+    let url = server.url().replace("postgres@", "app@");
+
+    for sql in [setup, hide] {
+        server.sql(sql).unwrap();
+        assert_eq!(job(&url, &period(1), "echo ran").expect(0).out, "ran\n");
+    }
+}
