@@ -121,7 +121,7 @@ fn bare_quorums_are_tried_first() {
     assert!(out.contains(own), "{out}");
 }
 
-/// On a slow machine, the playground runs only twelve variations of each kind.
+/// A scenario with long runs gets only a few variations of each kind.
 #[test]
 fn the_first_variations_threaten_the_lock() {
     for (scenario, kind) in [

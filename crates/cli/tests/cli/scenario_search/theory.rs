@@ -55,7 +55,7 @@ const STYLES: [&str; 5] = [
     "try-once=off",
 ];
 
-/// Describes the rows that contradict the theory, within the playground's least number of variations.
+/// Describes the rows that contradict the theory, within the first twelve variations.
 fn contradictions((design, harms): (&str, [Harm; 5]), masters: u8, style: &str) -> Vec<String> {
     let changes = format!("masters={masters} {style} {design}").replace(' ', " --set ");
     let line = format!("search {UNPAUSED} --set {changes} --seeds 12");

@@ -6,8 +6,9 @@
 
 use super::Variations;
 use super::draw::{millis, parse};
+use super::ingredients::Arrival;
 use crate::history::{self, Event, EventKind};
-use crate::plan::{FaultKind, Jobs};
+use crate::plan::{FOREVER, FaultKind, Jobs};
 use crate::rng::SeededRng;
 use crate::scenario::Outcome;
 use crate::time::Time;
@@ -15,15 +16,6 @@ use std::time::Duration;
 
 /// The resolution of a variation's times.
 const TICK: Duration = Duration::from_millis(1);
-
-/// When the rivals arrive.
-#[derive(Clone, Copy)]
-pub(super) enum Opening {
-    /// After the last fault has begun or, if masters restart, once they are back.
-    Fault,
-    /// After the keys that existed then have expired.
-    Expiry,
-}
 
 /// The client that has the lock first, and the others in the order of their arrival.
 #[derive(Clone)]
@@ -47,43 +39,58 @@ impl Variations<'_> {
         })
     }
 
-    /// Adds to `changes` those that start the rivals at an opening.
-    pub(super) fn aim(
-        &self,
-        mut changes: Vec<String>,
-        roles: &Roles,
-        opening: Opening,
-    ) -> Vec<String> {
-        let Some(run) = self.rehearse(&changes, &roles.rivals) else {
-            return changes;
+    /// The changes that start the rivals of a variation.
+    pub(super) fn aim(&self, changes: &[String], roles: &Roles, arrival: Arrival) -> Vec<String> {
+        let rivals = roles.rivals.iter().copied();
+        let start = self.plan_of(roles.holder).starts;
+        let rehearsal = || self.rehearse(changes, &roles.rivals);
+        let opening = match arrival {
+            Arrival::AsWritten => None,
+            Arrival::Together => {
+                let starts = rivals.map(|rival| self.start(rival, Duration::ZERO, start));
+                return starts.flatten().collect();
+            }
+            Arrival::AfterFault | Arrival::NewAfterFault => {
+                rehearsal().and_then(|run| last_fault(&run, start))
+            }
+            Arrival::AfterExpiry => {
+                rehearsal().and_then(|run| Some(self.last_expiry(&run, last_fault(&run, start)?)))
+            }
+            Arrival::BeforeRecovery => rehearsal().and_then(|run| self.before_recovery(&run)),
         };
-        let events = || run.history.events.iter();
-        let is_restart = |event: &Event| match event.what {
-            EventKind::Mended(fault) => matches!(
-                run.plan.faults[usize::from(fault)].strike,
-                FaultKind::Restart(..)
-            ),
-            _ => false,
+        let Some(opening) = opening else {
+            return Vec::new();
         };
-        let Some(fault) =
-            events().rfind(|event| matches!(event.what, EventKind::Struck(_)) || is_restart(event))
-        else {
-            return changes;
-        };
-        let latency = self.file.setting.most_delay;
-        let mut at = fault.at;
-        if let Opening::Expiry = opening {
-            let arrived = events().take_while(|event| event.at <= fault.at.plus(latency));
-            at = arrived
-                .filter_map(|event| self.expiry(event))
-                .fold(at, Time::max);
-        }
-        for &rival in &roles.rivals {
-            changes.extend(self.arrival(rival, at, is_restart(fault)));
-            // Rivals that arrive together could split the vote, and all give up.
-            at = at.plus(latency * 12 + TICK);
-        }
-        changes
+
+        // Rivals that arrive together could split the vote, and all give up.
+        let gap = self.file.setting.most_delay * 12 + TICK;
+        let is_new = arrival == Arrival::NewAfterFault;
+        (0..)
+            .zip(rivals)
+            .flat_map(|(place, rival)| self.arrive_after(rival, opening.plus(gap * place), is_new))
+            .collect()
+    }
+
+    /// When the keys that exist at `at`, or are on their way, have all expired.
+    fn last_expiry(&self, run: &Outcome, at: Time) -> Time {
+        let arrived = at.plus(self.file.setting.most_delay);
+        let events = run.history.events.iter();
+        events
+            .take_while(|event| event.at <= arrived)
+            .filter_map(|event| self.expiry(event))
+            .fold(at, Time::max)
+    }
+
+    /// Half a short job before the last fault ends, unless it is permanent.
+    fn before_recovery(&self, run: &Outcome) -> Option<Time> {
+        let mut events = run.history.events.iter().rev();
+        let (began, length) = events.find_map(|event| match event.what {
+            EventKind::Struck(fault) => {
+                Some((event.at, run.plan.faults[usize::from(fault)].strike.lasts()))
+            }
+            _ => None,
+        })?;
+        (length < FOREVER).then(|| began.plus(length.saturating_sub(self.file.setting.ttl / 20)))
     }
 
     /// The changes that start `rival` just after a random fault, recovery, acquisition or expiry.
@@ -102,7 +109,7 @@ impl Variations<'_> {
         if moments.is_empty() {
             return Vec::new();
         }
-        self.arrival(rival, draws.one_of(&moments), draws.happens(500))
+        self.arrive_after(rival, draws.one_of(&moments), draws.happens(500))
     }
 
     /// When the first write of the holder arrives, if it has no rival.
@@ -125,19 +132,25 @@ impl Variations<'_> {
     }
 
     /// Starts a rival just after `at`, either as a new process or connected from the beginning.
-    fn arrival(&self, rival: u8, at: Time, is_new: bool) -> Vec<String> {
+    fn arrive_after(&self, rival: u8, at: Time, is_new: bool) -> Vec<String> {
         let at = at.since(Time::ZERO) + TICK;
-        let (b, start) = (
-            history::name(rival),
-            at + self.file.setting.most_delay + TICK,
-        );
+        let connect = if is_new { at } else { Duration::ZERO };
+        self.start(rival, connect, at + self.file.setting.most_delay + TICK)
+    }
+
+    fn start(&self, rival: u8, connect: Duration, start: Duration) -> Vec<String> {
         if !self.agrees_on_period(rival, start) {
             return Vec::new();
         }
-        let connect = if is_new { millis(at) } else { "0s".to_owned() };
+
+        let name = history::name(rival);
+        let time = |at: Duration| match at.is_zero() {
+            true => "0s".to_owned(),
+            false => millis(at),
+        };
         vec![
-            format!("{b}.connect={connect}"),
-            format!("{b}.start={}", millis(start)),
+            format!("{name}.connect={}", time(connect)),
+            format!("{name}.start={}", time(start)),
         ]
     }
 
@@ -167,4 +180,23 @@ impl Variations<'_> {
             _ => None,
         }
     }
+}
+
+/// When the last fault begins, or the last restart ends. If none follows the holder's `start`, its
+/// acquisition stands in.
+fn last_fault(run: &Outcome, start: Duration) -> Option<Time> {
+    let events = || run.history.events.iter();
+    let is_fault = |event: &&Event| match event.what {
+        EventKind::Struck(_) => true,
+        EventKind::Mended(fault) => matches!(
+            run.plan.faults[usize::from(fault)].strike,
+            FaultKind::Restart(..)
+        ),
+        _ => false,
+    };
+
+    let fault = events().rfind(is_fault);
+    let fault = fault.filter(|fault| fault.at.since(Time::ZERO) > start);
+    let acquisition = || events().find(|event| matches!(event.what, EventKind::Holds { .. }));
+    fault.or_else(acquisition).map(|event| event.at)
 }

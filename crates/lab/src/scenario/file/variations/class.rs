@@ -117,24 +117,45 @@ pub struct ClaimResult {
 /// Either can break without the other: a pause repeats a job, and fencing tolerates two holders.
 const SEPARATE: [Claim; 2] = [Claim::OneHolder, Claim::Once];
 /// A violation that needs no fault must not hide a later one that does, but shrinking is costly.
-const MAX_SHRUNK: usize = 4;
+const MAX_SHRUNK: u64 = 4;
+
+/// For each of [`SEPARATE`], a counterexample that needs the class's faults.
+type Blamed = [Option<Counterexample>; 2];
 
 impl Variations<'_> {
+    /// Simulates one seed after another, until both separate claims are decided or `goes_on` objects.
+    fn search_separately(&self, goes_on: &dyn Fn(&Found) -> bool) -> (Found, Blamed) {
+        let mut found = Found::default();
+        let mut blamed = Blamed::default();
+        let mut is_open = [true; SEPARATE.len()];
+        while is_open.contains(&true) && goes_on(&found) {
+            let seed = found.histories;
+            let outcome = self.trial(seed).map(|trial| trial.outcome);
+            let result = outcome.map(|outcome| (outcome.history.events.len(), outcome.findings));
+            let (events, findings) = result.unwrap_or_default();
+            found.note(seed, events, &findings);
+
+            for (index, claim) in SEPARATE.into_iter().enumerate() {
+                if is_open[index] && findings.broken(claim).is_some() {
+                    let example = self.shrink(seed, claim);
+                    blamed[index] = example.filter(|example| self.class.is_needed_by(example));
+                    is_open[index] = blamed[index].is_none() && found.of(claim).broken < MAX_SHRUNK;
+                }
+            }
+        }
+        (found, blamed)
+    }
+
     fn result(
         &self,
         claim: Claim,
         found: &Found,
-        violations: &[(u64, Claim)],
+        blamed: Option<Counterexample>,
         shown: Option<&Counterexample>,
     ) -> ClaimResult {
         let count = found.of(claim);
         let is_shown = shown.is_some_and(|shown| shown.file.run().findings.broken(claim).is_some());
-        let counterexample = violations
-            .iter()
-            .filter(|(_, broken)| *broken == claim && !is_shown)
-            .take(MAX_SHRUNK)
-            .filter_map(|(seed, _)| self.shrink(*seed, claim))
-            .find(|example| self.class.is_needed_by(example));
+        let counterexample = blamed.filter(|_| !is_shown);
         let verdict = if is_shown || counterexample.is_some() {
             Verdict::Broken
         } else if count.broken == 0 && count.tested > 0 && self.file.clients.len() > 1 {
@@ -157,7 +178,7 @@ impl Variations<'_> {
 }
 
 /// The budget of a brief search. The limit on events shortens a search whose runs are long.
-const BRIEF_RUNS: u64 = 600;
+const BRIEF_RUNS: u64 = 1_000;
 const BRIEF_EVENTS: u64 = 3_000_000;
 
 impl ScenarioFile {
@@ -170,7 +191,7 @@ impl ScenarioFile {
     }
 
     /// Simulates variations with one class of faults until both [claims](Examination::claims) are
-    /// broken, or until `goes_on` returns false for the counts so far.
+    /// decided, or until `goes_on` returns false for the counts so far.
     pub fn examine(&self, class: FaultClass, goes_on: &dyn Fn(&Found) -> bool) -> Examination {
         let is_bare = class == FaultClass::Own && self.faults.is_empty();
         let variations = Variations {
@@ -179,26 +200,17 @@ impl ScenarioFile {
             class,
             is_narrow: false,
         };
-        let (mut found, mut violations) = (Found::default(), Vec::new());
-        let counts = |found: Found| Claim::SAFETY.iter().map(move |claim| found.of(*claim));
-        while SEPARATE.iter().any(|claim| found.of(*claim).broken == 0) && goes_on(&found) {
-            let seed = found.histories;
-            let outcome = variations.trial(seed).map(|trial| trial.outcome);
-            let result = outcome.map(|outcome| (outcome.history.events.len(), outcome.findings));
-            let (events, findings) = result.unwrap_or_default();
-            found.note(seed, events, &findings);
-            let broken = SEPARATE
-                .into_iter()
-                .filter(|claim| findings.broken(*claim).is_some());
-            violations.extend(broken.map(|claim| (seed, claim)));
-        }
+
+        let (found, [holders, charges]) = variations.search_separately(goes_on);
         let first = variations
             .counterexample(&found)
             .filter(|example| class.is_needed_by(example));
-        let mut claims =
-            SEPARATE.map(|claim| variations.result(claim, &found, &violations, first.as_ref()));
+        let mut claims = [(Claim::OneHolder, holders), (Claim::Once, charges)]
+            .map(|(claim, blamed)| variations.result(claim, &found, blamed, first.as_ref()));
         let counterexample =
             first.or_else(|| claims.iter_mut().find_map(|one| one.counterexample.take()));
+
+        let counts = |found: Found| Claim::SAFETY.iter().map(move |claim| found.of(*claim));
         let (verdict, description) = match &counterexample {
             Some(example) => (Verdict::Broken, example.description.clone()),
             None if counts(found).any(|count| count.broken > 0) => (

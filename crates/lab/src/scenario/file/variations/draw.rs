@@ -1,11 +1,10 @@
-//! Generates a seed's variation. The first seeds are the known ways to break a lock, smallest first,
-//! and the others are random.
+//! Generates a seed's variation. The first seeds are [planned](super::planned), and the others are
+//! random.
 //!
 //! A *bare quorum* is a client that reaches a majority of its masters and no more, so that one lost
 //! key is enough for a second holder. Random cuts rarely produce one.
 
 use super::super::values::HOUR;
-use super::aim::{Opening, Roles};
 use super::{FaultClass, Override, Variations};
 use crate::history;
 use crate::plan::{ClientPlan, FOREVER, LockStrategy};
@@ -20,166 +19,17 @@ const TIMING_ONLY: u64 = 500;
 /// Changes, in groups that can be dropped independently.
 type Groups = Vec<Vec<String>>;
 
+/// The keys of a fault's trigger, with their values.
+pub(super) type TriggerKeys = Vec<(&'static str, String)>;
+
 impl Variations<'_> {
     /// A seed's changes, in groups that can be dropped independently.
     pub(super) fn draw(&self, seed: u64) -> Vec<Vec<Override>> {
-        let planned = usize::try_from(seed)
-            .ok()
-            .and_then(|seed| self.planned(seed));
-        let groups = planned.unwrap_or_else(|| self.random(seed));
+        let groups = match self.planned(seed) {
+            Some(changes) => changes.into_iter().map(|change| vec![change]).collect(),
+            None => self.random(seed),
+        };
         groups.iter().map(|group| parse(group)).collect()
-    }
-
-    /// The planned variation with this index, if there are so many.
-    fn planned(&self, index: usize) -> Option<Groups> {
-        let bare_quorum = |index| Some(vec![self.cut(*self.bare_quorums().get(index)?)]);
-        let changes = match self.class {
-            FaultClass::Own if index == 0 => Vec::new(),
-            FaultClass::Own if self.faults == 0 || self.is_narrow => return None,
-            // Every second seed is random, so that a short search has both.
-            FaultClass::Own if !index.is_multiple_of(2) => bare_quorum(index / 2)?,
-            FaultClass::Network if index.is_multiple_of(2) => bare_quorum(index / 2)?,
-            FaultClass::Own => {
-                let (roles, opening) =
-                    self.turn(index / 2 - 1, &[Opening::Expiry, Opening::Fault])?;
-                self.aim(Vec::new(), &roles, opening)
-            }
-            // The holder works beyond its lock, or finishes and cannot tell the masters.
-            FaultClass::Network => {
-                let ttl = self.file.setting.ttl;
-                let (roles, work) = self.turn(index / 2, &[ttl * 3 / 2, ttl / 10])?;
-                let mut changes = self.prepare(roles.holder, work);
-                changes.push(self.isolate(roles.holder));
-                self.aim(changes, &roles, Opening::Expiry)
-            }
-            FaultClass::ClientCrash => self.crash(index)?,
-            FaultClass::Pause => self.stall(index)?,
-            FaultClass::Restart | FaultClass::ClockJump => {
-                let mut losses = self.roles().flat_map(|roles| {
-                    let most = self.plan_of(roles.holder).list.len() + 1;
-                    (1..=most).map(move |count| (roles.clone(), count))
-                });
-                let (roles, count) = losses.nth(index)?;
-                self.lose_keys(&roles, count)
-            }
-        };
-        Some(changes.into_iter().map(|change| vec![change]).collect())
-    }
-
-    /// The combination of roles and one of `ways` with this index, if there are so many.
-    fn turn<T: Copy>(&self, index: usize, ways: &[T]) -> Option<(Roles, T)> {
-        Some((
-            self.roles().nth(index / ways.len())?,
-            ways[index % ways.len()],
-        ))
-    }
-
-    /// Connects `holder` in time and gives it this much work, and the others a short job.
-    fn prepare(&self, holder: u8, work: Duration) -> Vec<String> {
-        let works = self.clients().map(|(client, _)| {
-            let work = if client == holder {
-                work
-            } else {
-                self.file.setting.ttl / 10
-            };
-            format!("{}.work={}", history::name(client), millis(work))
-        });
-        works
-            .chain([format!("{}.connect=0s", history::name(holder))])
-            .collect()
-    }
-
-    /// Crashes the holder at each stage of its job in turn, and last at its write.
-    fn crash(&self, index: usize) -> Option<Vec<String>> {
-        let (roles, event) = self.turn(
-            index,
-            &[Some("holds"), Some("granted 1"), Some("checks"), None],
-        )?;
-        let a = history::name(roles.holder);
-        let mut changes = self.prepare(roles.holder, self.file.setting.ttl / 10);
-        let (trigger, opening) = if let Some(event) = event {
-            (format!(r#"when="{a} {event}""#), Opening::Fault)
-        } else {
-            let at = self.first_write(&changes, &roles)?.as_micros();
-            (format!(r#"at="{at}us""#), Opening::Expiry)
-        };
-        changes.push(format!(r#"fault={{kind="crash",client="{a}",{trigger}}}"#));
-        Some(self.aim(changes, &roles, opening))
-    }
-
-    /// The trigger for the start of a holder's work. A periodic job first consults the masters.
-    fn when_working(&self, holder: u8) -> String {
-        let when = format!(r#"when="{} holds""#, history::name(holder));
-        match self.file.model().period {
-            Some(_) => format!(
-                r#"{when},after="{}""#,
-                millis(self.file.setting.most_delay * 6)
-            ),
-            None => when,
-        }
-    }
-
-    /// Cuts a holder off from all its masters until its keys have expired.
-    fn isolate(&self, holder: u8) -> String {
-        let plan = self.plan_of(holder);
-        let (a, masters) = (history::name(holder), names(set_of(plan.list.iter())));
-        let long = millis(self.file.setting.longest_ttl * 2);
-        let when = self.when_working(holder);
-        format!(r#"fault={{kind="cut",client="{a}",master={masters},for="{long}",{when}}}"#)
-    }
-
-    /// Stalls the holder beyond the TTL.
-    fn stall(&self, index: usize) -> Option<Vec<String>> {
-        const WAYS: [&[(&str, &str)]; 5] = [
-            &[("pause", "checks")],
-            // This pause ends during the work of the next holder, so that the late write is the first.
-            &[("pause", "checks")],
-            &[("pause", "holds")],
-            &[("delay-write", "holds")],
-            // A client then repeats its own job, which needs no rival.
-            &[("delay-write", "holds"), ("pause", "checks")],
-        ];
-        let (roles, faults) = self.turn(index, &WAYS)?;
-        let (a, ttl) = (history::name(roles.holder), self.file.setting.ttl);
-        let mut changes = self.prepare(roles.holder, ttl / 10);
-        let long = if index % WAYS.len() == 1 {
-            let rivals = roles.rivals.iter().copied().map(history::name);
-            changes.extend(rivals.map(|b| format!("{b}.work={}", millis(ttl * 4 / 5))));
-            millis(ttl * 5 / 4)
-        } else {
-            millis(self.file.setting.longest_ttl * 2)
-        };
-        changes.extend(faults.iter().map(|(kind, event)| {
-            format!(r#"fault={{kind="{kind}",client="{a}",for="{long}",when="{a} {event}"}}"#)
-        }));
-        Some(self.aim(changes, &roles, Opening::Expiry))
-    }
-
-    /// The first `count` masters lose the key of a holder with a bare quorum, and the others arrive.
-    /// Beyond its list, which may lack some, all masters lose their keys, and the holder cannot
-    /// reach them to start a quarantine.
-    fn lose_keys(&self, roles: &Roles, count: usize) -> Vec<String> {
-        let (holder, plan) = (roles.holder, self.plan_of(roles.holder));
-        let (when, ttl) = (self.when_working(holder), self.file.setting.ttl);
-        let mut changes = self.prepare(holder, ttl * 4 / 5);
-        let masters = if count <= plan.list.len() {
-            let mut bare = self.bare_quorums().into_iter();
-            let bare = bare.find(|(client, _)| *client == holder);
-            changes.extend(bare.map(|bare| self.cut(bare)));
-            names(set_of(plan.list.iter().take(count)))
-        } else {
-            changes.push(self.isolate(holder));
-            names(set_of(0..self.file.size().masters))
-        };
-        let keys = match self.class {
-            FaultClass::Restart => format!(r#"kind="restart",for="{}""#, millis(ttl / 100)),
-            _ => format!(
-                r#"kind="clock-jump",by="{}""#,
-                millis(self.file.setting.longest_ttl * 2)
-            ),
-        };
-        changes.push(format!(r#"fault={{{keys},master={masters},{when}}}"#));
-        self.aim(changes, roles, Opening::Fault)
     }
 
     fn random(&self, seed: u64) -> Groups {
@@ -218,7 +68,7 @@ impl Variations<'_> {
         for index in 0..count {
             let is_bare = index == 0 && may_be_bare && !bare.is_empty() && draws.happens(500);
             groups.push(vec![match is_bare {
-                true => self.cut(draws.one_of(&bare)),
+                true => self.cut_for_first_job(draws.one_of(&bare)),
                 false => self.random_fault(draws),
             }]);
         }
@@ -260,34 +110,37 @@ impl Variations<'_> {
                 format!(r#"kind="clock-jump",master={masters},by="{sign}{by}""#)
             }
         };
-        let trigger = trigger(draws, client, ttl).into_iter();
-        let trigger: String = trigger
-            .map(|(key, value)| format!(r#",{key}="{value}""#))
-            .collect();
-        format!("fault={{{keys}{trigger}}}")
+        new_fault(&keys, &trigger(draws, client, ttl))
     }
 
     /// Each client with each set of masters whose loss leaves it a bare quorum, last masters first.
     fn bare_quorums(&self) -> Vec<(u8, u64)> {
         let mut found = Vec::new();
-        for ((client, plan), spec) in self.clients().zip(&self.file.clients) {
+        for (client, plan) in self.clients() {
+            let Some(spare) = self.spare_masters(client) else {
+                continue;
+            };
             let all = set_of(plan.list.iter());
-            let spare = plan.list.len() - quorum_of(plan.list.len());
             let fits =
                 |set: &u64| set & !all == 0 && usize::try_from(set.count_ones()) == Ok(spare);
-            if spec.is_plain || plan.recipe == LockStrategy::Quorumlock {
-                found.extend((1..=all).rev().filter(fits).map(|set| (client, set)));
-            }
+            found.extend((1..=all).rev().filter(fits).map(|set| (client, set)));
         }
         found
     }
 
-    /// Cuts a client off from a set of masters, from the start until after its first job.
-    fn cut(&self, (client, masters): (u8, u64)) -> String {
+    /// How many masters a client has beyond a quorum, if its lock uses one.
+    pub(super) fn spare_masters(&self, client: u8) -> Option<usize> {
+        let spec = &self.file.clients[usize::from(client)];
+        let count = spec.plan.list.len();
+        let has_quorum = spec.is_plain || spec.plan.recipe == LockStrategy::Quorumlock;
+        has_quorum.then(|| count - quorum_of(count))
+    }
+
+    /// Cuts a client off from a set of masters until after its first job.
+    fn cut_for_first_job(&self, (client, masters): (u8, u64)) -> String {
         let plan = self.plan_of(client);
-        let length = millis(plan.starts + plan.work + self.file.setting.ttl * 2);
-        let (a, masters) = (history::name(client), names(masters));
-        format!(r#"fault={{kind="cut",client="{a}",master={masters},for="{length}"}}"#)
+        let length = plan.starts + plan.work + self.file.setting.ttl * 2;
+        cut(client, masters, length)
     }
 
     pub(super) fn plan_of(&self, client: u8) -> &ClientPlan {
@@ -315,12 +168,27 @@ pub(super) fn parse(changes: &[String]) -> Vec<Override> {
         .collect()
 }
 
-fn set_of(masters: impl Iterator<Item = u8>) -> u64 {
+/// The change that adds a fault with these keys.
+pub(super) fn new_fault(keys: &str, trigger: &TriggerKeys) -> String {
+    let trigger: String = trigger
+        .iter()
+        .map(|(key, value)| format!(r#",{key}="{value}""#))
+        .collect();
+    format!("fault={{{keys}{trigger}}}")
+}
+
+/// The change that cuts a client off from a set of masters, from the start of the run.
+pub(super) fn cut(client: u8, masters: u64, length: Duration) -> String {
+    let (a, masters, length) = (history::name(client), names(masters), millis(length));
+    format!(r#"fault={{kind="cut",client="{a}",master={masters},for="{length}"}}"#)
+}
+
+pub(super) fn set_of(masters: impl Iterator<Item = u8>) -> u64 {
     masters.fold(0, |set, master| set | 1 << master)
 }
 
 /// A bit set of masters as a TOML array.
-fn names(set: u64) -> String {
+pub(super) fn names(set: u64) -> String {
     let members = (0..8).filter(|index| set >> index & 1 == 1);
     let names: Vec<String> = members
         .map(|index| format!(r#""M{}""#, index + 1))
@@ -339,7 +207,7 @@ fn span(draws: &mut SeededRng, most: Duration) -> String {
 }
 
 /// The keys of a random trigger.
-fn trigger(draws: &mut SeededRng, client: u8, ttl: Duration) -> Vec<(&'static str, String)> {
+fn trigger(draws: &mut SeededRng, client: u8, ttl: Duration) -> TriggerKeys {
     let when = |event| ("when", format!("{} {event}", history::name(client)));
     match draws.below(6) {
         0 => vec![("at", span(draws, ttl * 2))],

@@ -1,16 +1,22 @@
 //! Searches one scenario's neighbourhood: the same settings under other timings and faults.
 //!
 //! A variation is a list of overrides, so every counterexample can be replayed with `--set`.
-//! `draw` generates them, `aim` times their rivals, `deadline` their holders' work, and `class` gives
-//! a verdict for one kind of fault at a time.
+//! `ingredients` lists the combinations to try first, `planned` builds them, and `draw` adds random
+//! variations. `aim` times their rivals, `deadline` their holders' work, and `class` gives a verdict
+//! for one kind of fault at a time.
 
 mod aim;
 mod class;
 mod deadline;
 mod draw;
+mod ingredients;
+mod planned;
+#[cfg(test)]
+mod tests;
 
 pub use self::class::{ClaimResult, Examination, FaultClass};
 
+use super::fault::FaultSpec;
 use super::{Override, ScenarioFile};
 use crate::claims::{Claim, Findings};
 use crate::history::{self, History};
@@ -144,7 +150,7 @@ impl<'a> Variations<'a> {
     /// How `varied` differs from the scenario.
     fn differences(&self, varied: &ScenarioFile) -> Vec<String> {
         let mut found = Vec::new();
-        let kept = &self.file.faults[self.removals().len()..];
+        let kept = self.kept_faults();
         for (index, fault) in varied.faults.iter().enumerate() {
             if kept.get(index) != Some(fault) {
                 let kinds: Vec<_> = fault.expand().iter().map(|one| one.strike).collect();
@@ -173,6 +179,14 @@ impl<'a> Variations<'a> {
             found.push("the scenario's other faults remain".to_owned());
         }
         found
+    }
+
+    /// The scenario's own faults, unless the class replaces them.
+    fn kept_faults(&self) -> &[FaultSpec] {
+        match self.class {
+            FaultClass::Own => &self.file.faults,
+            _ => &[],
+        }
     }
 
     /// The changes that remove the scenario's own faults, if the class replaces them.
