@@ -15,6 +15,17 @@ fn open(fragment: &str) -> (Process, Page) {
 pub(super) fn search(page: &mut Page) {
     page.get("#search", "focus()");
     page.press(&["Enter"]);
+
+    // Each row is a request of its own, and a fixed amount of work.
+    for row in [
+        "As written.",
+        "Network.",
+        "Client crash.",
+        "Restart.",
+        "Pause.",
+    ] {
+        page.waits_for("#found", row);
+    }
     page.waits_for("#found", "Not tried");
 }
 
