@@ -144,7 +144,7 @@ const LESSONS = [
     scenario: "suspended-uncounted",
     opens: "b acquires",
     text: [
-      `The host of ${A} is suspended for 3 s, and its clock stops. The keys expire and ${B} gets the lock, but ${A} believes that no
+      `The host of ${A} is suspended for three seconds, and its clock stops. The keys expire and ${B} gets the lock, but ${A} believes that no
        time has passed. Both hold it.`,
     ],
   },

@@ -79,7 +79,7 @@ const LESSONS: [Lesson; 16] = [
         ("does b get the lock", "b acquires the lock"),
     ] },
     Lesson { name: "a5", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
-        ("suspended for 3 s", "The host of a is suspended for 3 s"),
+        ("suspended for three seconds", "The host of a is suspended for 3 s"),
         ("its clock stops", "By its own clock, a holds the lock until 3,988 ms"),
         ("The keys expire", "a's key expires on all five masters"),
     ] },
