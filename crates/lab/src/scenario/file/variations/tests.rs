@@ -5,7 +5,7 @@ use super::draw::parse;
 use super::{Examination, FaultClass, Override, ScenarioFile, Variations};
 use crate::claims::{Claim, Verdict};
 use crate::scenario;
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 const LONG_RUNS: u64 = 5_000;
 
@@ -73,7 +73,7 @@ fn load(line: &str) -> ScenarioFile {
 /// The settings whose row of this class repeats no earlier one. Many scenarios differ only in their
 /// faults, which most rows replace.
 fn distinct_settings(class: FaultClass) -> Vec<&'static str> {
-    let mut seen = HashSet::new();
+    let mut seen = BTreeSet::new();
     let lines = scenario::files().map(|(name, ..)| name).chain(CHANGED);
     let distinct = lines.filter(|line| {
         let file = load(line);
@@ -169,6 +169,7 @@ fn planned_variations_add_only_faults_of_their_class() {
 }
 
 /// The rows of one class in which a long search breaks a claim that the brief one shows in green.
+#[expect(clippy::print_stdout, reason = "the figures of the manual")]
 fn missed_rows(class: FaultClass) -> Vec<(&'static str, FaultClass)> {
     let settings = distinct_settings(class);
     let mut green_rows = 0;
