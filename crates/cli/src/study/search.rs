@@ -53,7 +53,9 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     let found = search.run_plans(&|seed| plans.draw(seed), &|done| progress.set(done));
     drop(progress);
     let what = command(args, rule) + &as_arguments(changes);
-    let mut text = head(args, rule, changes, &found);
+    let mut text = head(args, changes);
+    text.extend(rule.map(|rule| describe_rule(rule, &plans, &search)));
+    text += &table(args, &found);
     let mut json = json!({
         "world": world.name(),
         "without": rule.map(|rule| rule.name),
@@ -188,7 +190,7 @@ pub(super) fn rule(name: &str) -> Result<&'static Ablation, Failure> {
     found.ok_or_else(|| unknown("rule", name, ablation::all().map(|row| row.name)))
 }
 
-fn head(args: &SearchArgs, rule: Option<&Ablation>, changes: &[Override], found: &Found) -> String {
+fn head(args: &SearchArgs, changes: &[Override]) -> String {
     let last = args
         .first_seed()
         .saturating_add(args.seeds())
@@ -199,10 +201,22 @@ fn head(args: &SearchArgs, rule: Option<&Ablation>, changes: &[Override], found:
     };
     let mut text = format!("{seeds} in world '{}'", args.world);
     text.extend(changes.iter().map(|change| format!(", {change}")));
-    if let Some(rule) = rule {
-        text += &format!(", without {} ({}): {}", rule.name, rule.rule, rule.without);
+    text
+}
+
+/// The heading's words for `--without`. Fenced clients keep some rules, and naive locks have few.
+fn describe_rule(rule: &'static Ablation, plans: &Plans<'_>, search: &Search) -> String {
+    let is_disabled_in = |seed| {
+        let mut file = ScenarioFile::from_plan(plans.draw(seed));
+        file.without = Some(rule);
+        file.notes().iter().any(|(_, note)| *note == rule.name)
+    };
+
+    if search.seeds.clone().take(1_000).any(is_disabled_in) {
+        format!(", without {} ({}): {}", rule.name, rule.rule, rule.without)
+    } else {
+        format!("; --without {} affects none of these clients", rule.name)
     }
-    text + &table(args, found)
 }
 
 /// The number of histories, and each claim's counts.

@@ -94,6 +94,64 @@ fn a_search_that_cannot_succeed_suggests_the_model_check() {
 }
 
 #[test]
+fn a_search_calls_a_rule_disabled_only_if_a_client_lacks_it() {
+    for (arguments, is_disabled) in [
+        ("drift --set fencing=off", true),
+        ("drift --set fencing=on", false),
+        ("drift --world fenced", false),
+        ("rollback --set fencing=on", true),
+        ("rollback --set lock=set-nx-px", false),
+    ] {
+        let line = format!("study search --seeds 2 --count --without {arguments}");
+        let out = output(bare(), words(&line)).out;
+
+        assert_eq!(out.contains(", without "), is_disabled, "{out}");
+        assert_eq!(out.contains("affects none"), !is_disabled, "{out}");
+    }
+}
+
+/// Without the warning, the run would suggest that fast code escapes a pause.
+#[test]
+fn a_write_that_no_pause_can_precede_is_called_unrealistic() {
+    for (arguments, warns) in [
+        ("payment-paused-holder --set write-gap=0s", true),
+        ("payment-paused-holder --set b.write-gap=0s", false),
+        ("basics-healthy --set write-gap=0s", false),
+    ] {
+        let said = output(bare(), words(&format!("study run {arguments}")));
+
+        assert_eq!(said.err.contains("no real client"), warns, "{said:?}");
+    }
+}
+
+#[test]
+fn a_master_that_never_had_the_key_has_not_lost_it() {
+    let said = output(bare(), words("study run basics-split-vote"));
+
+    let out = &said.expect(0).out;
+    assert!(out.contains("M4 and M5 lacked the key"), "{out}");
+}
+
+#[test]
+fn the_timeline_does_not_call_a_delay_in_one_direction_a_cut() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("page.html");
+    let line = "study run basics-split-vote --set fault.2.direction=replies --page";
+    output(bare(), words(line).into_iter().chain(path.to_str())).expect(0);
+
+    let page = fs::read_to_string(path).unwrap();
+    for label in [
+        "a: requests to M4 and M5 delayed",
+        "M4: requests from a delayed",
+        "b: replies from M1, M2 and M3 delayed",
+        "M1: replies to b delayed",
+    ] {
+        assert!(page.contains(label), "{label}");
+    }
+    assert!(!page.contains("cut off"));
+}
+
+#[test]
 fn a_misspelt_name_is_answered_with_the_one_that_was_meant() {
     for (line, meant) in [
         ("study run payment-fence", "payment-fenced"),

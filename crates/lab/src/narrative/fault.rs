@@ -290,7 +290,13 @@ pub fn label(kinds: &[FaultKind], seen_by: Who) -> String {
         Some(FaultKind::Failover(..)) => "failover to a lagging replica".to_owned(),
         Some(FaultKind::SetClock(_, by_ms)) => format!("clock stepped {}", step(*by_ms)),
         Some(FaultKind::Full(..)) => "out of memory".to_owned(),
-        Some(FaultKind::Cut { .. }) => format!("cut off from {others}"),
+        Some(FaultKind::Cut { way, .. }) => match (way, matches!(seen_by, Who::Client(_))) {
+            (Direction::Both, _) => format!("cut off from {others}"),
+            (Direction::Requests, true) => format!("requests to {others} delayed"),
+            (Direction::Requests, false) => format!("requests from {others} delayed"),
+            (Direction::Answers, true) => format!("replies from {others} delayed"),
+            (Direction::Answers, false) => format!("replies to {others} delayed"),
+        },
         Some(FaultKind::Part { .. }) => "partitioned".to_owned(),
         Some(FaultKind::Break(..)) => format!("connection to {others} breaks"),
         Some(FaultKind::Strand(..)) => match seen_by {

@@ -187,7 +187,7 @@ impl Narrator<'_> {
         let recreated = self.exchanges(bundle, RequestKind::Heal);
         let recreated = recreated.filter(|exchange| exchange.until.is_some());
         let recreated: Vec<u8> = recreated.map(|exchange| exchange.message.master).collect();
-        let gets = if recreated.len() == 1 { "gets" } else { "get" };
+        let has = if recreated.len() == 1 { "has" } else { "have" };
         let recreated = list(recreated.into_iter().map(master));
         let mut hold_intervals = self.hold_intervals.iter();
         // An overlap with an uninterrupted hold has already been reported.
@@ -198,7 +198,7 @@ impl Narrator<'_> {
         };
         match recreated.is_empty() {
             true => format!("{text}{rivals}"),
-            false => format!("{text}; {recreated} had lost the key and {gets} it back{rivals}"),
+            false => format!("{text}; {recreated} lacked the key and now {has} it{rivals}"),
         }
     }
 

@@ -30,7 +30,7 @@ use crate::ablation::{self, Ablation};
 use crate::claims::{Claim, Findings, Verdict};
 use crate::history::{self, EventKind, History};
 use crate::page::{PageOf, page};
-use crate::plan::{ClientPlan, LockStrategy, Plan, Setting};
+use crate::plan::{ClientPlan, LockStrategy, Plan, Setting, Trigger};
 use crate::time::Time;
 use std::fmt;
 
@@ -194,6 +194,9 @@ impl ScenarioFile {
         {
             let is_naive = client.recipe != LockStrategy::Quorumlock && !is_plain;
             let has_fence = client.recipe == LockStrategy::Quorumlock && client.fenced;
+            let mut triggers = self.faults.iter().map(|fault| fault.when);
+            let has_fault_at_check = triggers.any(|when| when == Trigger::Checks(index));
+
             let remarks = [
                 (
                     client.starts >= ends.max(history.ended).since(Time::ZERO),
@@ -206,6 +209,10 @@ impl ScenarioFile {
                 (
                     is_naive && client.gap > ClientPlan::default().gap,
                     "never checks its lock, so it ignores write-gap",
+                ),
+                (
+                    !is_naive && client.gap.is_zero() && has_fault_at_check,
+                    "has a write-gap of 0s, so it writes before the fault at its check; no real client can ensure that",
                 ),
                 (
                     is_naive && self.setting.extension.is_some(),
