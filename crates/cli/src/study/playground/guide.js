@@ -93,7 +93,8 @@ const LESSONS = [
     opens: "b asks",
     text: [
       `M3 restarts empty again, but may not vote until every key that it forgot has expired. ${B} gets only M4 and M5, and waits.`,
-      `quorumlock's clients enforce this <dfn>quarantine</dfn>. The specification leaves it to the operator.`,
+      `quorumlock's clients enforce this <dfn>quarantine</dfn>; the specification leaves it to the operator. It does not help if a
+       running master evicts a key.`,
     ],
   },
   {
@@ -122,7 +123,7 @@ const LESSONS = [
     scenario: "drift-beyond",
     opens: "b acquires",
     text: [
-      `The masters' clocks run 5% fast, but ${A} shortens its validity by only that allowance. The keys expire while ${A} still relies
+      `The masters' clocks run 5% fast, but ${A} allows for only 1%. The keys expire while ${A} still relies
        on them, and ${B} gets the lock. Both hold it.`,
     ],
   },

@@ -46,6 +46,14 @@ fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> 
     text::unknown(what, &escape_controls(&mask_url(name)), names).into()
 }
 
+/// The page's reader may not have the command, which lists the scenarios.
+fn unknown_scenario(name: &str) -> Refusal {
+    let name = escape_controls(&mask_url(name));
+    let meant = text::did_you_mean(&name, scenario::files().map(|(name, ..)| name));
+
+    format!("unknown scenario '{name}'; choose one from the menus.{meant}").into()
+}
+
 /// The name and the menu entry of each built-in scenario.
 pub(crate) fn scenarios() -> impl Iterator<Item = (&'static str, Value)> {
     scenario::files().map(|(name, family, file)| {
@@ -79,10 +87,7 @@ fn load(request: &[u8]) -> Result<Loaded, Refusal> {
             "scenario.toml".to_owned(),
         ),
         (None, Some(file)) => (file.clone(), state.scenario + &as_arguments(&changes)),
-        (None, None) => {
-            let names = scenario::files().map(|(name, ..)| name);
-            return Err(unknown("scenario", &state.scenario, names));
-        }
+        (None, None) => return Err(unknown_scenario(&state.scenario)),
     };
     let mut file = original.clone();
     let warnings = file.apply(&changes)?;

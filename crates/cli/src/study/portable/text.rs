@@ -28,13 +28,8 @@ pub(crate) fn shell_word(word: &str) -> Cow<'_, str> {
 /// The message for an unknown name, with the closest match and the valid names.
 pub(crate) fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.collect();
-    let similarity = |other: &str| strsim::normalized_damerau_levenshtein(name, other);
-    let closest = names
-        .iter()
-        .copied()
-        .max_by(|one, other| similarity(one).total_cmp(&similarity(other)));
-    let meant = closest.filter(|closest| similarity(closest) > 0.6);
-    let meant = meant.map_or(String::new(), |meant| format!(" Did you mean '{meant}'?"));
+    let meant = did_you_mean(name, names.iter().copied());
+
     // The scenarios are too many for a message.
     let choices = if what.ends_with("scenario") {
         "`quorumlock study list` prints the names".to_owned()
@@ -42,4 +37,13 @@ pub(crate) fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'
         format!("possible values: {}", names.join(", "))
     };
     format!("unknown {what} '{name}'; {choices}.{meant}")
+}
+
+/// A sentence to append that suggests the closest of `names`; empty if none is close.
+pub(crate) fn did_you_mean<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> String {
+    let similarity = |other: &str| strsim::normalized_damerau_levenshtein(name, other);
+    let closest = names.max_by(|one, other| similarity(one).total_cmp(&similarity(other)));
+
+    let meant = closest.filter(|closest| similarity(closest) > 0.6);
+    meant.map_or(String::new(), |meant| format!(" Did you mean '{meant}'?"))
 }

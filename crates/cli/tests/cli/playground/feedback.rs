@@ -47,6 +47,7 @@ pub(super) fn follow_mistyped_links(page: &mut Page, url: &str) {
     for device in [PHONE, LAPTOP] {
         for (fragment, error) in [
             ("scenario=payment-fensed", "Did you mean 'payment-fenced'?"),
+            ("scenario=zzz", "choose one from the menus"),
             ("scenario=payment-fenced&set=ttl=soon", "soon"),
             ("scenaro=payment-fenced", "'scenaro' was ignored"),
             ("guide=<img src=x>", "no lesson: '<img src=x>'"),
