@@ -121,6 +121,14 @@ fn bare_quorums_are_tried_first() {
     assert!(out.contains(own), "{out}");
 }
 
+/// Its window is narrow, and the first combinations miss it.
+#[test]
+fn a_short_search_also_varies_the_timing_at_random() {
+    let found = search("stale-primary-stopped", 1);
+
+    assert_eq!(row(&found, "own")["verdict"], "broken", "{found}");
+}
+
 /// A scenario with long runs gets only a few variations of each kind.
 #[test]
 fn the_first_variations_threaten_the_lock() {

@@ -10,24 +10,38 @@ use crate::time::Time;
 use std::time::Duration;
 
 /// Later seeds are random even if combinations remain, so that a brief search has both.
-const MAX_PLANNED: u64 = 400;
+pub(super) const MAX_PLANNED: u64 = 400;
+/// Below this seed, a scenario's own row leaves every second seed to chance. Those only vary the
+/// timing, which finds narrow windows and gives the simplest counterexamples.
+const ALTERNATING: u64 = 50;
 
 impl Variations<'_> {
-    /// The changes of a planned seed, or `None` if it is left to chance.
-    pub(super) fn planned(&self, seed: u64) -> Option<Vec<String>> {
-        let is_own = self.class == FaultClass::Own;
-        if is_own && seed == 0 {
-            return Some(Vec::new());
-        }
+    /// The index of a seed's combination, unless it has none.
+    fn combination_index(&self, seed: u64) -> Option<usize> {
         if self.is_narrow || seed >= MAX_PLANNED {
             return None;
+        }
+
+        let index = match self.class {
+            FaultClass::Own if seed >= ALTERNATING => seed - ALTERNATING / 2,
+            FaultClass::Own if seed.is_multiple_of(2) => return None,
+            FaultClass::Own => seed / 2,
+            _ => seed,
+        };
+        usize::try_from(index).ok()
+    }
+
+    /// The changes of a planned seed, or `None` if it is left to chance.
+    pub(super) fn planned(&self, seed: u64) -> Option<Vec<String>> {
+        if self.class == FaultClass::Own && seed == 0 {
+            return Some(Vec::new());
         }
 
         let Combination {
             roles,
             fault,
             circumstances,
-        } = self.combination(usize::try_from(seed).ok()? - usize::from(is_own))?;
+        } = self.combination(self.combination_index(seed)?)?;
         let mut changes = self.set_work(&roles, circumstances.work);
         if circumstances.arrival != Arrival::AsWritten {
             changes.push(format!("{}.connect=0s", history::name(roles.holder)));

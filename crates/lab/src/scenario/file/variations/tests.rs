@@ -2,6 +2,7 @@
 
 use super::super::fault::Kind;
 use super::draw::parse;
+use super::planned::MAX_PLANNED;
 use super::{Examination, FaultClass, Override, ScenarioFile, Variations};
 use crate::claims::{Claim, Verdict};
 use crate::scenario;
@@ -158,7 +159,7 @@ fn planned_variations_add_only_faults_of_their_class() {
             is_narrow: false,
             ..Variations::new(file, 0)
         };
-        for changes in (0..).map_while(|seed| variations.planned(seed)) {
+        for changes in (0..MAX_PLANNED).filter_map(|seed| variations.planned(seed)) {
             let varied = variations
                 .vary(&[parse(&changes)])
                 .expect("a valid scenario");
