@@ -9,6 +9,8 @@
 //! 1. A pass extends each lock at most once.
 //! 2. The next pass waits [`COST_PER_LOCK`] for each of those extensions, however often the master
 //!    returns, but not for more locks than are held by then. It is postponed, and never dropped.
+//! 3. Only a master that has not answered, or that reconnects, waits for the [`pause`] after an early
+//!    extension. So the locks that it has refused follow as soon as it takes one.
 
 use super::Moment;
 use std::collections::VecDeque;
@@ -54,7 +56,7 @@ impl<T> CatchUp<T> {
     /// The master has a new connection, and may have lost any key.
     pub(crate) fn handle_connected(&mut self, now: Moment) {
         self.remaining = VecDeque::new();
-        self.wanted_at = now;
+        self.wanted_at = now.max(self.paused_until);
     }
 
     /// A lock with this TTL was granted without the master.
@@ -89,7 +91,10 @@ impl<T> CatchUp<T> {
     pub(crate) fn begin_pass(&mut self, locks: impl Iterator<Item = T>, now: Moment) {
         self.remaining = locks.collect();
         self.wanted_at = Moment::MAX;
-        self.probe_at = Some(now);
+        self.probe_at = match self.probe_at {
+            Some(_) => Some(now.max(self.paused_until)),
+            None => Some(now),
+        };
     }
 
     /// The next lock of the pass, unless that must wait for the master.
@@ -103,7 +108,7 @@ impl<T> CatchUp<T> {
     /// The lock from [`poll`](Self::poll), which has this TTL, is being extended.
     pub(crate) fn handle_extending(&mut self, ttl: Duration, now: Moment) {
         let after_pause = now.plus(pause(ttl));
-        self.allowed_at = self.allowed_at.plus(COST_PER_LOCK).max(after_pause);
+        self.allowed_at = self.allowed_at.max(now).plus(COST_PER_LOCK);
         self.paused_until = after_pause;
         self.probe_at = self.probe_at.map(|_| after_pause);
     }
@@ -154,6 +159,18 @@ mod tests {
         catch_up.handle_answered();
         catch_up.handle_missed_grant(TTL, at(3_999));
         assert_eq!(extend(&mut catch_up, 100, at(3_999)), 97);
+    }
+
+    #[test]
+    fn a_lock_that_was_refused_needs_no_second_pause_once_the_master_answers() {
+        let mut catch_up = CatchUp::new();
+        catch_up.handle_missed_extension(TTL, at(0));
+        assert_eq!(extend(&mut catch_up, 2, at(1_000)), 1);
+        catch_up.handle_missed_extension(TTL, at(1_001));
+
+        assert_eq!(extend(&mut catch_up, 2, at(2_000)), 1);
+        catch_up.handle_answered();
+        assert_eq!(extend(&mut catch_up, 1, at(2_002)), 1);
     }
 
     #[test]

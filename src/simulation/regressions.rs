@@ -304,3 +304,26 @@ fn a_holder_survives_minority_faults_in_turn() {
         }
     }
 }
+
+/// One of the locks is tried on the master just before it returns, and must not wait for another try.
+#[test]
+fn every_lock_reaches_a_master_that_has_stopped_refusing() {
+    let readers = Client {
+        tasks: 3,
+        ..client(Reader, 60_000, 2_000)
+    };
+    let other = Client {
+        aligned: true,
+        ..client(Reader, 60_000, 2_000)
+    };
+    let faults = vec![
+        Fault(Reject(0, "LOADING"), 3_997, 6_554),
+        Fault(Restart(1, Empty), 6_956, 9_800),
+    ];
+    passes(&Plan {
+        seed: 416_320_329,
+        period: 3_600_000,
+        duration: 16_000,
+        ..plan(vec![readers, other], faults)
+    });
+}
