@@ -4,7 +4,8 @@ use super::checks::Check;
 use super::draw::TOPOLOGIES;
 use super::group::{NODES, OTHERS};
 use super::plan::{
-    Client, Data, FOREVER, Fault, Job::*, Kind, Kind::*, Link, Millis, Plan, Replicated, TTL,
+    Client, Data, Direction, FOREVER, Fault, Job::*, Kind, Kind::*, Link, Millis, Plan, Replicated,
+    TTL,
 };
 use super::regressions::{client, cut, passes, plan};
 use super::world;
@@ -200,4 +201,35 @@ fn a_last_known_primary_that_was_replaced_gives_no_second_holder() {
     let holds = &report.history.holds;
     assert!((4_000..=4_000 + TTL).contains(&holds[0].until), "{holds:?}");
     assert_eq!(holds[1].request.client, 1);
+}
+
+/// The first client subscribes on the old primary, and stays there after its demotion.
+#[test]
+fn a_waiter_that_listens_on_a_demoted_primary_is_woken() {
+    let fenced = Client {
+        tasks: 3,
+        aligned: true,
+        ..client(Fenced, 3_000, 500)
+    };
+    let plain = Client {
+        tasks: 2,
+        cancels: true,
+        ..client(Exclusive, 3_000, 500)
+    };
+    let faults = vec![
+        Fault(Failover(PROMOTED, 100), 273, 3_273),
+        cut(Some(0), OTHERS.start, 273, 3_273),
+        Fault(Cut(Link(Some(1), None), Direction::Both), 0, 273),
+    ];
+
+    let mut plan = Plan {
+        seed: 416_321_113,
+        fence_jump: false,
+        period: 7_000,
+        duration: 20_000,
+        clients: vec![fenced, plain],
+        ..contended(Topology::Cluster, true, faults)
+    };
+    plan.group.as_mut().unwrap().replicas = 3;
+    passes(&plan);
 }

@@ -94,6 +94,20 @@ impl Memory {
         self.recover();
     }
 
+    /// Gives the subscribers of `replicas` what was published here since the previous call.
+    pub(crate) fn forward_messages<'a>(&self, replicas: impl Iterator<Item = &'a Self>) {
+        let messages = std::mem::take(&mut self.lock().published);
+        if messages.is_empty() {
+            return;
+        }
+
+        for replica in replicas {
+            for (channel, text) in &messages {
+                replica.lock().publish(channel, text);
+            }
+        }
+    }
+
     /// Acts like an ACL without the floors of fencing counters.
     pub(crate) fn forbid_floors(&self) {
         self.lock().process.allows_floors = false;

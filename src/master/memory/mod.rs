@@ -89,6 +89,9 @@ struct State {
     last_session: u64,
     #[cfg(test)]
     front: Option<Arc<dyn Front>>,
+    /// The messages that a group's node has not passed on to its replicas yet.
+    #[cfg(test)]
+    published: Vec<answer::Message>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -133,6 +136,8 @@ impl Memory {
                 last_session: 0,
                 #[cfg(test)]
                 front: None,
+                #[cfg(test)]
+                published: Vec::new(),
             }),
         })
     }
@@ -246,6 +251,10 @@ impl State {
             let subscribers = self.publish(&channel, &text);
             if words[0].eq_ignore_ascii_case(b"PUBLISH") {
                 answer = Ok(Value::Int(subscribers));
+            }
+            #[cfg(test)]
+            if self.front.is_some() {
+                self.published.push((channel, text));
             }
         }
         answer

@@ -47,6 +47,7 @@ impl Group {
                     self.handle_count_change(world, state, primary);
                 }
                 state.expire_links(index);
+                self.forward_messages(state, index);
                 if self.has_lost_its_links(state, index) {
                     state.node(index).is_blameless = false;
                     Self::record_quarantine(world);
@@ -60,6 +61,15 @@ impl Group {
             }
             sleep(SYNC_EVERY).await;
         }
+    }
+
+    /// Redis replicates `PUBLISH`, so a waiter that is still subscribed on a demoted primary is woken.
+    fn forward_messages(&self, state: &mut State, index: usize) {
+        let links = state.node(index).links.iter();
+        let replicas = links.filter(|link| {
+            link.until == FOREVER && link.port != 0 && !self.faults.is_active(Kind::Lag(link.port))
+        });
+        self.servers[index].forward_messages(replicas.map(|link| &*self.servers[link.port]));
     }
 
     /// Takes one step: links a replica to its upstream, or gives it the data. Returns that upstream
