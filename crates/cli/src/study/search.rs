@@ -24,11 +24,7 @@ use crate::failure::Failure;
 use crate::render::Answer;
 
 pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, Failure> {
-    let world = World::ALL
-        .into_iter()
-        .find(|world| world.name() == args.world);
-    let world = world
-        .ok_or_else(|| unknown("world", &args.world, World::ALL.iter().map(|of| of.name())))?;
+    let world = world_named(&args.world)?;
     let rule = args.without.as_deref().map(rule).transpose()?;
     let plans = Plans::new(world, args.faults(), changes)?;
     let run: fn(&Plan, &mut History) = match (plans.simulator(), rule) {
@@ -41,6 +37,7 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
             .or(rule.map(|rule| rule.run))
             .unwrap_or(run_into::<All>),
     };
+
     let progress = Progress::begin("histories", args.seeds());
     let search = Search {
         world,
@@ -52,6 +49,7 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     };
     let found = search.run_plans(&|seed| plans.draw(seed), &|done| progress.set(done));
     drop(progress);
+
     let what = command(args, rule) + &as_arguments(changes);
     let mut text = head(args, changes);
     text.extend(rule.map(|rule| describe_rule(rule, &plans, &search)));
@@ -65,6 +63,7 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
         "cut_short": found.cut_short(),
         "claims": counts(&found),
     });
+
     let count = if args.count { " --count" } else { "" };
     let (from, seeds) = (args.first_seed(), args.seeds());
     let mut replay = format!("{what} --from {from} --seeds {seeds}{count}");
@@ -79,6 +78,7 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
         let lock = plans.simulator().map(|_| "lock=redlock");
         counterexample = Some(as_scenario(&shrunk, claim, (rule, lock), &replay)?);
     }
+
     // A violation is the expected result if a rule is disabled or an assumption does not hold.
     let may_break = rule.is_some() || !world.keeps_assumptions();
     // With `--set`, finding none is fine too: the change may be what prevents it.
@@ -87,6 +87,7 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
         json["not_tried"] = report_untried(&plans, &search, &mut text);
         text += &nothing_found(args, rule, world, must_break);
     }
+
     line(&mut text, &format!("\nReplay: {replay}"));
     json["replay"] = json!(replay);
     let as_expected = found.first_break().map_or(!must_break, |_| may_break);
@@ -97,6 +98,11 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
         ..Answer::only(verdict(as_expected))
     };
     Ok(with_counterexample(answer, args, counterexample, &replay))
+}
+
+fn world_named(name: &str) -> Result<World, Failure> {
+    let world = World::ALL.into_iter().find(|world| world.name() == name);
+    world.ok_or_else(|| unknown("world", name, World::ALL.iter().map(|world| world.name())))
 }
 
 /// Writes the scenario file and the page, if requested.
