@@ -256,14 +256,15 @@ impl<'a> Acquisition<'a> {
         Err(last)
     }
 
-    /// Frees a place, or gives it to the successor once our statement has been cancelled.
+    /// Frees a place, or gives it to the successor. A statement that was interrupted waits on the
+    /// server until its cancellation arrives, so it keeps the place for that long.
     async fn pass_on(&self, place: Place) {
-        let Some(successor) = locked(&self.successor).take() else {
-            return;
-        };
         let cancelled = self.pool.cleaned_up(self.key.id);
         timeout(self.time_left(), cancelled).await.unwrap_or(());
-        drop(successor.send(place));
+
+        if let Some(successor) = locked(&self.successor).take() {
+            drop(successor.send(place));
+        }
     }
 
     /// Tries without waiting. Simultaneous requests for a lock take turns and share the answers, since
