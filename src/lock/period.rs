@@ -15,17 +15,21 @@ use std::time::{Duration, SystemTime};
 /// started at a boundary therefore agree even if their clocks differ.
 ///
 /// For days, weeks and months in a time zone, use `Schedule`, from the feature `calendar`.
-#[derive(Clone, Copy, Debug, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Period {
     pub(crate) start: PeriodStart,
-    next_start: ServerTime,
+    next_start: NextStart,
     pub(crate) at_most_once: bool,
 }
 
-/// Periods of different lengths are equal if they start together, since their records are.
-impl PartialEq for Period {
-    fn eq(&self, other: &Self) -> bool {
-        self.start == other.start && self.at_most_once == other.at_most_once
+/// Ignored in comparisons: periods of different lengths are equal if they start together, since their
+/// records are.
+#[derive(Clone, Copy, Debug, Eq)]
+struct NextStart(ServerTime);
+
+impl PartialEq for NextStart {
+    fn eq(&self, _: &Self) -> bool {
+        true
     }
 }
 
@@ -67,7 +71,7 @@ impl Period {
     pub(super) fn between(start: PeriodStart, next_start: ServerTime) -> Self {
         Self {
             start,
-            next_start,
+            next_start: NextStart(next_start),
             at_most_once: false,
         }
     }
@@ -100,7 +104,8 @@ impl Period {
     /// # }
     /// ```
     pub fn next_start(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_millis(self.next_start.as_millis().min(MAX_DATE_MS))
+        let millis = self.next_start.0.as_millis().min(MAX_DATE_MS);
+        SystemTime::UNIX_EPOCH + Duration::from_millis(millis)
     }
 
     /// Whether the `recorded` start is that of this period, or of a later one.
