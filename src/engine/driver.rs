@@ -54,9 +54,17 @@ pub(super) async fn serve(
     let driver = spawn_local(driver.run(requests));
 
     // The driver keeps running during the drain, which needs it to send the deletes.
-    let stopped = stopping.await.ok();
+    let mut stopped = stopping.await.ok();
+    let deadline = clock::now().plus(DRAIN_TIMEOUT);
     tasks.admission.handle_stop();
     let _left_to_expire = tasks.drain(DRAIN_TIMEOUT).await;
+
+    // A replaced socket usually stays silent for good, so the last handle does not wait for it.
+    if tasks.has_retired_sockets() {
+        drop(stopped.take());
+        tasks.drain_retired_sockets(deadline).await;
+    }
+
     driver.abort();
     stopped
 }

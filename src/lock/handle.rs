@@ -120,6 +120,9 @@ impl Redlock {
     /// Call it before the process exits. Keys not deleted within `at_most` may remain until they
     /// expire. Existing guards stay valid and still release on drop.
     ///
+    /// It neither waits for nor counts a SET that was unanswered when its connection was replaced. If that
+    /// arrives after the process has exited, its key stays on that master until it expires.
+    ///
     /// # Cancel safety
     /// If the future is dropped, the handle stays closed and cleanup continues in the background.
     ///

@@ -327,3 +327,18 @@ fn every_lock_reaches_a_master_that_has_stopped_refusing() {
         ..plan(vec![readers, other], faults)
     });
 }
+
+/// A SET is delayed on a socket that is then replaced, and arrives when its handle has been dropped.
+#[test]
+fn a_set_that_outlasts_its_handle_is_deleted() {
+    let short_lived = Client {
+        tasks: 2,
+        lifetime: 1_000,
+        ..client(Reader, 20, 20)
+    };
+    let delay = |from| Fault(Delay(Link(None, Some(1)), 1_200), from, from + 40);
+    passes(&plan(
+        vec![short_lived],
+        [1_000, 5_000, 9_000].map(delay).into(),
+    ));
+}

@@ -12,7 +12,7 @@ use crate::sys::clock;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use redis::{Cmd, Value};
-use std::cell::{Ref, RefCell, RefMut};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub(crate) struct Engine {
     pub(crate) sockets: Vec<Notify>,
     /// Notified after each turn of the driver.
     pub(crate) progress: Notify,
+    /// The number of replaced sockets on which a SET may still arrive.
+    pub(super) retired_sockets: Cell<usize>,
 }
 
 impl Engine {
@@ -45,6 +47,7 @@ impl Engine {
             changed: Notify::new(),
             sockets: endpoints.iter().map(|_| Notify::new()).collect(),
             progress: Notify::new(),
+            retired_sockets: Cell::new(0),
             endpoints,
             core,
         })

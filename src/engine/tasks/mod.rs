@@ -166,6 +166,18 @@ impl Tasks {
         }
     }
 
+    /// Whether a SET may still arrive on a replaced socket, so that its delete must be repeated.
+    pub(super) fn has_retired_sockets(&self) -> bool {
+        self.engine.retired_sockets.get() > 0
+    }
+
+    /// Waits for the SETs on replaced sockets and for their repeated deletes, at most until `deadline`.
+    pub(super) async fn drain_retired_sockets(&self, deadline: Moment) {
+        let done = || !self.has_retired_sockets();
+        self.engine.wait_until(deadline, done).await;
+        let _left_to_expire = self.drain(clock::now().until(deadline)).await;
+    }
+
     fn reply<T: 'static>(
         self: &Rc<Self>,
         caller: oneshot::Sender<T>,

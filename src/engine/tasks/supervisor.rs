@@ -126,6 +126,8 @@ impl Supervisor {
         let Some(ttl) = claims.iter().map(|claim| claim.max_ttl()).max() else {
             return;
         };
+
+        self.engine.retired_sockets.update(|count| count + 1);
         self.engine.spawn(async move |engine| {
             // Any command will do: its reply proves that the SETs before it have run.
             let barrier = ask(&[b"GET", &engine.group(master).marker_key()]);
@@ -137,6 +139,9 @@ impl Supervisor {
                     }
                 }
             }
+
+            engine.retired_sockets.update(|count| count - 1);
+            engine.changed.notify_one();
         });
     }
 
