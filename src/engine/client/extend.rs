@@ -8,7 +8,7 @@ use crate::answer::{Answer, answers};
 use crate::engine::shared::Extend;
 use crate::master::commands::parse::Acquired;
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{ExtendOutcome, ExtendRound, Extension, Hold, Moment};
+use crate::quorum::{ExtendOutcome, ExtendRound, Extension, Hold, Members, Moment};
 use crate::telemetry::By;
 use std::sync::Arc;
 
@@ -23,6 +23,8 @@ pub(super) struct Run {
     contested: bool,
     /// An early extension has been requested for that reason.
     was_contested: bool,
+    /// The masters that were known to have the key before this round.
+    had_key: Members,
     /// The outcome has been applied to the lock.
     reported: bool,
     timed_out: bool,
@@ -33,7 +35,7 @@ impl Run {
         let claim = &extend.lock.claim;
         let ttl_ms = extend.lease.ttl_ms();
         claim.record_ttl(ttl_ms);
-        claim.current.take();
+        let had_key = claim.current.take();
 
         let mut requests = Requests::new(id, cx.quorum_config.timeout_for(extend.lease.ttl()));
         let mut unadmitted = Vec::new();
@@ -64,6 +66,7 @@ impl Run {
             unadmitted,
             contested: false,
             was_contested: false,
+            had_key,
             reported: false,
             timed_out: false,
         }
@@ -185,11 +188,15 @@ impl Operation for Run {
         if matches!(&reply, Reply::Extended(Err(fault)) if fault.kind() == FaultKind::NotAdmitted) {
             cx.events.push_back(Event::Recheck(master));
         }
-        if self.extend.lock.claim.current.get().contains(master)
+
+        // A full master still extends the keys that it has, which does not show that it takes others.
+        let caught_up = self.extend.lock.claim.current.get().without(self.had_key);
+        if caught_up.contains(master)
             && let Some(catch_up) = cx.watchdog.catch_up_of(master)
         {
             catch_up.handle_answered();
         }
+
         match reply {
             Reply::Extended(answer) => self.handle_answer(master, answer, now),
             Reply::Acquired(Ok(Acquired::Denied { .. })) => self.contested = true,

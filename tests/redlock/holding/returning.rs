@@ -4,7 +4,7 @@ use crate::fixture::{PROMPTLY, SOON, connect_relayed, paused, stored};
 use crate::support::{ms, secs};
 use quorumlock::{Guard, InMemory, Redlock};
 use quorumlock_masters::{Network, eventually};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -71,6 +71,32 @@ async fn a_master_that_refused_the_key_gets_it_when_it_has_memory_again() {
 
     limit_memory("0").unwrap();
     assert!(eventually(SOON, || network[0].exists("a")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_master_that_extends_an_older_key_is_tried_with_one_lock_a_second() {
+    const LOCKS: usize = 50;
+    let network = Network::start(3);
+    let redlock = connect_relayed(&network).await;
+    let _older = redlock.lock("older").ttl(secs(6)).acquire().await.unwrap();
+    network.assert_key_on_all("older", PROMPTLY);
+
+    network[0]
+        .command(&["CONFIG", "SET", "maxmemory", "1"])
+        .unwrap();
+    network.relays[0].clear_log();
+    let began = Instant::now();
+    let mut guards = Vec::new();
+    for name in 0..LOCKS {
+        let lock = redlock.lock(name.to_string()).ttl(secs(60));
+        guards.push(lock.acquire().await.unwrap());
+    }
+
+    // By the fifth try, the older lock has been extended.
+    let sets = || network.relays[0].log_of("SET").len();
+    assert!(eventually(secs(30), || sets() >= LOCKS + 5));
+    let tries = (sets() - LOCKS) as u64;
+    assert!(tries <= began.elapsed().as_secs() + 1, "{tries}");
 }
 
 #[tokio::test(start_paused = true)]
