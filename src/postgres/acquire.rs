@@ -257,12 +257,19 @@ impl<'a> Acquisition<'a> {
     }
 
     /// Frees a place, or gives it to the successor. A statement that was interrupted waits on the
-    /// server until its cancellation arrives, so it keeps the place for that long.
+    /// server until its cancellation arrives, so no other waiter gets the place before that.
     async fn pass_on(&self, place: Place) {
+        let successor = locked(&self.successor).take();
+
+        // The cleanup of a dead session takes seconds, in which this waiter can use a new one.
+        if successor.is_none() && !self.pool.limit.places.is_wanted_by_another(self.key.id) {
+            return;
+        }
+
         let cancelled = self.pool.cleaned_up(self.key.id);
         timeout(self.time_left(), cancelled).await.unwrap_or(());
 
-        if let Some(successor) = locked(&self.successor).take() {
+        if let Some(successor) = successor {
             drop(successor.send(place));
         }
     }

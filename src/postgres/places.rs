@@ -59,6 +59,11 @@ impl Wait {
         self.holders = Some((holders, now));
     }
 
+    fn wants_a_place(&self) -> bool {
+        let successor = self.successor.as_ref();
+        successor.is_some_and(|sender| !sender.is_closed())
+    }
+
     fn displaces(&self, other: &Self, now: Moment) -> bool {
         // A waiter looks before it gives way, so only one that cannot read `pg_locks` goes by its age.
         let still_since = match &other.holders {
@@ -81,10 +86,10 @@ impl State {
     /// The lock of the newest waiter that may displace the one for `id`.
     fn challenger(&self, id: LockId, now: Moment) -> Option<LockId> {
         let placed = self.waits.get(&id)?;
-        let challengers = self.waits.iter().filter(|(_, wait)| {
-            let successor = wait.successor.as_ref();
-            successor.is_some_and(|sender| !sender.is_closed()) && wait.displaces(placed, now)
-        });
+        let challengers = self
+            .waits
+            .iter()
+            .filter(|(_, wait)| wait.wants_a_place() && wait.displaces(placed, now));
         let (challenger, _) = challengers.max_by_key(|(_, wait)| wait.began)?;
         Some(*challenger)
     }
@@ -110,6 +115,13 @@ impl Places {
 
     pub(super) fn is_any_taken(&self) -> bool {
         locked(&self.state).issued > self.free.available_permits()
+    }
+
+    /// Whether a waiter other than the one for `id` is queued for a place.
+    pub(super) fn is_wanted_by_another(&self, id: LockId) -> bool {
+        let waits = &locked(&self.state).waits;
+        let mut others = waits.iter().filter(|(other, _)| **other != id);
+        others.any(|(_, wait)| wait.wants_a_place())
     }
 
     /// Whether the waiter for `id` should [observe](Self::observe) its lock: only if no place is free.

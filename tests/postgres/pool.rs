@@ -280,6 +280,32 @@ async fn long_waits_make_room_for_a_new_one() {
     ledger.await.unwrap();
 }
 
+/// The waiter notices after 1.25 s, and the cleanup of the dead session takes another two.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_waiter_does_not_wait_for_the_cleanup_of_its_dead_session() {
+    let server = Postgres::start();
+    let (relay, url) = relay_to(&server);
+    let locks = Locks::connect(url).await.unwrap();
+    let holder = client(&server.url()).await;
+    let lock = "SELECT pg_advisory_lock(1)";
+    holder.batch_execute(lock).await.unwrap();
+    let waiter = tokio::spawn(locks.lock(1).wait(ms(3_200)).acquire());
+    completes(async { while waiting(&holder).await.is_empty() {} }).await;
+
+    // The session ends without a word to the client, and new connections work.
+    relay.answers(Rule::Drop);
+    let end = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE NOT granted";
+    holder.batch_execute(end).await.unwrap();
+    completes(async { while !waiting(&holder).await.is_empty() {} }).await;
+    sleep(ms(100)).await;
+    relay.heal();
+
+    let unlock = "SELECT pg_advisory_unlock(1)";
+    holder.batch_execute(unlock).await.unwrap();
+    let _guard = waiter.await.unwrap().unwrap();
+}
+
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn writers_behind_readers_make_no_room() {
