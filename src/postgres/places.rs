@@ -74,9 +74,11 @@ impl Wait {
         // One change may be a takeover, or a lock that moves at the same pace as the other.
         let has_moved_twice = self.change_before > Some(still_since);
 
-        // A short wait may end before it has seen that much. It gets the benefit of the doubt
-        // against a lock that has never moved in a longer time.
-        let is_outlasted = other.last_change.is_none() && now.since(still_since) > self.limit;
+        // A shorter wait may end before it has seen that much, and sees nothing if one session takes
+        // its lock again and again. It gets the benefit of the doubt while it still has half of its time.
+        let is_outlasted = self.limit < other.limit
+            && other.last_change.is_none()
+            && now.since(still_since) > self.limit / 2;
 
         has_moved_twice || is_outlasted
     }
@@ -254,6 +256,8 @@ mod tests {
     #[test]
     fn a_wait_whose_lock_never_moved_gives_way_to_a_shorter_one() {
         assert!(displaces(&[], &[], 6));
+        assert!(displaces(&[], &[], 26));
+        assert!(!displaces(&[], &[], 28));
         assert!(!displaces(&[5], &[], 6));
     }
 

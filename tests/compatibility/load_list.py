@@ -164,6 +164,14 @@ LOADS = (
         takeover=5,
         duration=45,
     ),
+    # One session takes the ledger again and again, so `pg_locks` shows no change of hands.
+    Load(
+        "ledger of one session, limit of 4",
+        (standby(5, wait=5), Workers(4, (0.4,), wait=3), ledger(wait=3)),
+        (Rivals("ledger", names=1, sessions=1, turn=0.3),),
+        partitions=5,
+        stated_limit=4,
+    ),
     Load(
         "8 names in turns of 2 s, 4 of 0.1 s",
         (Workers(8, (0.05,), wait=20), Workers(4, (0.5,), wait=20, prefix="fast")),
