@@ -241,3 +241,41 @@ fn a_period_is_recorded_before_its_lock_is_released() {
     assert!(history.situations.contains_key("a fault at Delete"));
     assert_eq!(history.runs.len(), 1);
 }
+
+/// The other two masters lose their counters, so the repair gives the intact group their floor and a new marker.
+#[test]
+fn a_repair_shares_its_floor_with_a_group_without_a_quarantine() {
+    let idle = |client| Client { tasks: 0, ..client };
+    let cancelling = Client {
+        cancels: true,
+        ..client(Exclusive, 3_000, 500)
+    };
+    let fenced = client(Fenced, 200, 200);
+    let aligned = Client {
+        aligned: true,
+        ..fenced.clone()
+    };
+    passes(&Plan {
+        seed: 730_100_707,
+        group: Some(Replicated {
+            topology: Topology::Sentinel,
+            replicas: 2,
+            confirms: true,
+            lists_links: true,
+        }),
+        period: 3_600_000,
+        duration: 20_000,
+        procedure: Some(Procedure::Repair),
+        triggers: vec![Trigger {
+            step: Step::Acquire,
+            client: None,
+            from: 1_394,
+            skip: 2,
+            faults: vec![
+                Fault(Restart(0, Data::Backup), 4, 7),
+                Fault(Restart(2, Data::Empty), 4, 452),
+            ],
+        }],
+        ..plan(vec![idle(cancelling), idle(fenced), aligned], Vec::new())
+    });
+}

@@ -195,11 +195,14 @@ impl Group {
         }
         if old.is_none_or(|old| old.since < new.since) {
             let is_judged_by_links = self.plan.lists_links && self.plan.confirms;
-            if std::mem::replace(
+            let was_blameless = std::mem::replace(
                 &mut state.node(index).is_blameless,
                 is_final && is_judged_by_links,
-            ) && old.is_some()
-            {
+            );
+
+            // A repair that shares a floor moves the marker's time within 1970, which pauses nothing.
+            let is_quarantine = new.since > self.servers[index].server_time().long_before();
+            if was_blameless && old.is_some() && is_quarantine {
                 state
                     .needless
                     .push(format!("m{index} is quarantined needlessly: {new}"));
