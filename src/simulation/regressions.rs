@@ -342,3 +342,24 @@ fn a_set_that_outlasts_its_handle_is_deleted() {
         [1_000, 5_000, 9_000].map(delay).into(),
     ));
 }
+
+/// When the partition ends, a rival's delayed SET arrives just before an extension whose round is over.
+#[test]
+fn a_late_reply_about_a_contender_does_not_keep_the_key_from_a_master() {
+    let crowd = Client {
+        tasks: 3,
+        ..client(Leader, 60_000, 200)
+    };
+    let faults = vec![
+        Fault(Restart(0, Empty), 4_410, 4_784),
+        Fault(Reject(1, "LOADING"), 5_216, 7_935),
+        cut(None, 0, 11_726, 13_917),
+        Fault(Restart(1, Empty), 14_335, 17_278),
+    ];
+    passes(&Plan {
+        seed: 730_110_345,
+        period: 3_600_000,
+        duration: 16_000,
+        ..plan(vec![client(Leader, 60_000, 2_000), crowd], faults)
+    });
+}

@@ -157,7 +157,6 @@ impl Run {
             Extension::Failed(class)
         });
 
-        self.contested |= answer == Extension::Foreign;
         self.round.handle_answer(master, answer, now);
         if self.reported && !self.is_extended() {
             self.record_answers(now);
@@ -189,18 +188,25 @@ impl Operation for Run {
             cx.events.push_back(Event::Recheck(master));
         }
 
+        // This round asks for another try after a contender, so no pass needs to. Nobody would do
+        // that for a reply that comes after the round, which therefore does not count.
+        let current = &self.extend.lock.claim.current;
+        if let Reply::Extended(Ok(Extension::Foreign))
+        | Reply::Acquired(Ok(Acquired::Denied { .. })) = reply
+        {
+            self.contested = true;
+            current.insert(master);
+        }
+
         // A full master still extends the keys that it has, which does not show that it takes others.
-        let caught_up = self.extend.lock.claim.current.get().without(self.had_key);
-        if caught_up.contains(master)
+        if current.get().without(self.had_key).contains(master)
             && let Some(catch_up) = cx.watchdog.catch_up_of(master)
         {
             catch_up.handle_answered();
         }
 
-        match reply {
-            Reply::Extended(answer) => self.handle_answer(master, answer, now),
-            Reply::Acquired(Ok(Acquired::Denied { .. })) => self.contested = true,
-            _ => {}
+        if let Reply::Extended(answer) = reply {
+            self.handle_answer(master, answer, now);
         }
     }
 

@@ -656,15 +656,9 @@ impl Link {
             }
             (Reply::Acquired(Ok(_)) | Reply::Extended(Ok(Extension::Extended)), Some(claim)) => {
                 claim.granted.insert(self.index);
+                claim.current.insert(self.index);
             }
             _ => {}
-        }
-
-        if let Reply::Acquired(Ok(_))
-        | Reply::Extended(Ok(Extension::Extended | Extension::Foreign)) = reply
-            && let Some(claim) = request.claim()
-        {
-            claim.current.insert(self.index);
         }
 
         if let ReplyTo::Operation(id) = request.reply_to {

@@ -19,8 +19,8 @@ pub(crate) struct Claim {
     pub(in crate::engine) written: AtomicMembers,
     /// Masters that confirmed having the keys.
     pub(in crate::engine) granted: AtomicMembers,
-    /// Masters that have shown these keys, or another client's in their place, on their current
-    /// socket and since the latest extension began. Any other master may lack them.
+    /// Masters that have shown these keys on their current socket and since the latest extension
+    /// began, or in whose place that extension has found another client's. Any other master may lack them.
     pub(in crate::engine) current: AtomicMembers,
     /// Masters for which a delete was queued.
     pub(in crate::engine) deleting: AtomicMembers,
