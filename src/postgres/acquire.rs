@@ -123,8 +123,16 @@ struct Acquisition<'a> {
     warned: bool,
     /// The time for the warning about any other long wait has passed.
     is_long: bool,
-    /// The waiter for which the latest attempt left the server's queue.
-    successor: Mutex<Option<Successor>>,
+    /// Set if the latest attempt left the server's queue for another request.
+    yielded: Mutex<Option<Yielded>>,
+}
+
+/// What a waiter has given up.
+enum Yielded {
+    /// Its connection, to a request that is queued for one.
+    Connection,
+    /// Its place, to this waiter.
+    Place(Successor),
 }
 
 impl<'a> Acquisition<'a> {
@@ -148,7 +156,7 @@ impl<'a> Acquisition<'a> {
             is_waiting: false,
             warned: false,
             is_long: false,
-            successor: Mutex::default(),
+            yielded: Mutex::default(),
         })
     }
 
@@ -256,21 +264,20 @@ impl<'a> Acquisition<'a> {
         Err(last)
     }
 
-    /// Frees a place, or gives it to the successor. A statement that was interrupted waits on the
-    /// server until its cancellation arrives, so no other waiter gets the place before that.
+    /// Frees a place, or gives it to the successor. A statement that has yielded waits on the server
+    /// until its cancellation arrives, so it keeps the place for that long.
     async fn pass_on(&self, place: Place) {
-        let successor = locked(&self.successor).take();
-
-        // The cleanup of a dead session takes seconds, in which this waiter can use a new one.
-        if successor.is_none() && !self.pool.limit.places.is_wanted_by_another(self.key.id) {
+        // A statement that has outlasted its limit may be on a dead session, whose cleanup takes seconds.
+        let Some(yielded) = locked(&self.yielded).take() else {
             return;
-        }
+        };
 
         let cancelled = self.pool.cleaned_up(self.key.id);
         timeout(self.time_left(), cancelled).await.unwrap_or(());
 
-        if let Some(successor) = successor {
-            drop(successor.send(place));
+        match yielded {
+            Yielded::Connection => drop(place),
+            Yielded::Place(successor) => drop(successor.send(place)),
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an attempt that fails or is cancelled leaves no lock on the server.
 
-use super::{Acquisition, GRACE, MAX_TTL};
+use super::{Acquisition, GRACE, MAX_TTL, Yielded};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{bad_setting, with_timeout};
 use crate::postgres::fence;
@@ -245,7 +245,10 @@ impl Acquisition<'_> {
                 result => result?,
             };
             if !has_stayed {
-                *locked(&self.successor) = successor;
+                *locked(&self.yielded) = match successor {
+                    Some(successor) => Some(Yielded::Place(successor)),
+                    None => is_needed.then_some(Yielded::Connection),
+                };
                 return Ok(());
             }
         }
