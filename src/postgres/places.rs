@@ -2,8 +2,8 @@
 //! never gets a lock that passes straight from one session to the next.
 //!
 //! Free places go to the waiters in turn. A waiter also gives up its place if its lock stands still
-//! and another's moves. That needs evidence, because leaving costs a connection and the position in
-//! the server's queue: waits that kept displacing each other would never reach its front.
+//! and another's moves, or may move unseen. That needs evidence, because leaving costs a connection and
+//! the position in the server's queue: waits that kept displacing each other would never reach its front.
 //!
 //! Invariant: a handle has one [`Waiter`] for a lock, the head of its local queue.
 
@@ -17,6 +17,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// The least time between a waiter's routine looks at `pg_locks`, which briefly stall the server's locks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// A lock that has had the same holders for this long stands still. One with shorter turns keeps its waiter's place.
+const STANDSTILL: Duration = Duration::from_secs(3);
 
 pub(super) type Place = OwnedSemaphorePermit;
 /// Takes over a place. If this is dropped, its waiter asks again.
@@ -44,6 +46,7 @@ struct Wait {
     /// When the holders were last seen to differ.
     last_change: Option<Moment>,
     change_before: Option<Moment>,
+    has_had_a_place: bool,
     /// Where to send a place, while it wants one.
     successor: Option<Successor>,
 }
@@ -74,13 +77,18 @@ impl Wait {
         // One change may be a takeover, or a lock that moves at the same pace as the other.
         let has_moved_twice = self.change_before > Some(still_since);
 
-        // A shorter wait may end before it has seen that much, and sees nothing if one session takes
-        // its lock again and again. It gets the benefit of the doubt while it still has half of its time.
-        let is_outlasted = self.limit < other.limit
-            && other.last_change.is_none()
-            && now.since(still_since) > self.limit / 2;
+        // A lock that one session takes again and again shows no change, so only a place can tell. A
+        // wait gets one try, and more only against a much older one, so that none keep taking turns.
+        let age = |wait: &Self| now.since(wait.began);
+        let deserves_a_try = !self.has_had_a_place || age(self) <= age(other) / 2;
 
-        has_moved_twice || is_outlasted
+        // A short wait needs half of its time for that try.
+        let standstill = match other.last_change {
+            Some(_) => STANDSTILL,
+            None => STANDSTILL.min(self.limit / 2),
+        };
+
+        has_moved_twice || deserves_a_try && now.since(still_since) > standstill
     }
 }
 
@@ -119,13 +127,6 @@ impl Places {
         locked(&self.state).issued > self.free.available_permits()
     }
 
-    /// Whether a waiter other than the one for `id` is queued for a place.
-    pub(super) fn is_wanted_by_another(&self, id: LockId) -> bool {
-        let waits = &locked(&self.state).waits;
-        let mut others = waits.iter().filter(|(other, _)| **other != id);
-        others.any(|(_, wait)| wait.wants_a_place())
-    }
-
     /// Whether the waiter for `id` should [observe](Self::observe) its lock: only if no place is free.
     pub(super) fn is_look_due(&self, id: LockId, now: Moment) -> bool {
         let is_due = |wait: &Wait| now >= wait.next_look;
@@ -141,6 +142,7 @@ impl Places {
             next_look: now,
             last_change: None,
             change_before: None,
+            has_had_a_place: false,
             successor: None,
         };
         locked(&self.state).waits.insert(id, wait);
@@ -187,11 +189,16 @@ impl Waiter<'_> {
                 }
             }
         };
-        tokio::select! {
+        let place = tokio::select! {
             biased;
             Ok(place) = Arc::clone(&self.places.free).acquire_owned() => place,
             place = inherited => place,
+        };
+
+        if let Some(wait) = locked(&self.places.state).waits.get_mut(&self.id) {
+            wait.has_had_a_place = true;
         }
+        place
     }
 }
 
@@ -246,19 +253,47 @@ mod tests {
 
     #[test]
     fn a_wait_gives_way_if_the_other_lock_moved_twice_while_its_own_did_not() {
-        assert!(displaces(&[], &[11, 13], 60));
-        assert!(displaces(&[5], &[11, 13], 60));
+        assert!(displaces(&[11], &[12, 13], 60));
         assert!(!displaces(&[12], &[11, 13], 60));
-        assert!(!displaces(&[], &[11], 60));
-        assert!(!displaces(&[], &[], 60));
+        assert!(!displaces(&[11], &[12], 60));
     }
 
     #[test]
-    fn a_wait_whose_lock_never_moved_gives_way_to_a_shorter_one() {
-        assert!(displaces(&[], &[], 6));
-        assert!(displaces(&[], &[], 26));
-        assert!(!displaces(&[], &[], 28));
-        assert!(!displaces(&[5], &[], 6));
+    fn a_wait_whose_lock_stands_still_gives_way_to_a_new_one() {
+        assert!(displaces(&[], &[], u64::MAX));
+        assert!(displaces(&[5], &[], 60));
+        assert!(!displaces(&[12], &[], 60));
+        assert!(!displaces(&[12], &[], 2));
+    }
+
+    /// Whether a wait that began at second 10 displaces one from second 0 at `second`.
+    fn displaces_at(second: u64, limit: u64, has_had_a_place: bool) -> bool {
+        let places = Places::default();
+        let _placed = places.join(PLACED, Duration::MAX, at(0));
+        let polling = places.join(POLLING, Duration::from_secs(limit), at(10));
+        places.observe(PLACED, vec![7], at(10));
+        if has_had_a_place {
+            places.set(1);
+            assert!(polling.take_place().now_or_never().is_some());
+            places.set(0);
+        }
+
+        let mut place = Box::pin(polling.take_place());
+        assert!((&mut place).now_or_never().is_none());
+        places.is_challenged(PLACED, at(second))
+    }
+
+    #[test]
+    fn a_short_wait_gets_a_place_while_it_has_half_of_its_time() {
+        assert!(displaces_at(12, 3, false));
+        assert!(!displaces_at(12, 60, false));
+    }
+
+    #[test]
+    fn a_wait_gets_a_second_place_only_from_a_much_older_one() {
+        assert!(displaces_at(20, 60, true));
+        assert!(!displaces_at(21, 60, true));
+        assert!(displaces_at(21, 60, false));
     }
 
     #[test]

@@ -76,6 +76,8 @@ def ledger(wait: float | None, delay: float = 3) -> Workers:
 
 
 BUSY_LEDGER = Rivals("ledger", names=1, sessions=3, turn=1)
+# One session takes it again and again, so `pg_locks` shows no change of hands.
+STEADY_LEDGER = Rivals("ledger", names=1, sessions=1, turn=0.3)
 
 JOBS = Load("48 workers, jobs of 1.5 s", (Workers(48, (1.5,), wait=8),))
 PAIRS = Load("100 pairs of 1 s", (Workers(100, (1,), wait=35, depth=2, once=True),))
@@ -164,13 +166,26 @@ LOADS = (
         takeover=5,
         duration=45,
     ),
-    # One session takes the ledger again and again, so `pg_locks` shows no change of hands.
     Load(
         "ledger of one session, limit of 4",
         (standby(5, wait=5), Workers(4, (0.4,), wait=3), ledger(wait=3)),
-        (Rivals("ledger", names=1, sessions=1, turn=0.3),),
+        (STEADY_LEDGER,),
         partitions=5,
         stated_limit=4,
+    ),
+    Load(
+        "ledger of one session, equal waits",
+        (standby(24, wait=10), ledger(wait=10)),
+        (STEADY_LEDGER,),
+        partitions=24,
+    ),
+    Load(
+        "ledger of one session, one takeover",
+        (standby(8, wait=None), ledger(wait=5, delay=18)),
+        (STEADY_LEDGER,),
+        partitions=8,
+        takeover=3,
+        duration=30,
     ),
     Load(
         "8 names in turns of 2 s, 4 of 0.1 s",
