@@ -78,9 +78,12 @@ impl Wait {
         let has_moved_twice = self.change_before > Some(still_since);
 
         // A lock that one session takes again and again shows no change, so only a place can tell. A
-        // wait gets one try, and more only against a much older one, so that none keep taking turns.
+        // newer wait gets one try, and more only against a much older one, so that none keep taking turns.
         let age = |wait: &Self| now.since(wait.began);
-        let deserves_a_try = !self.has_had_a_place || age(self) <= age(other) / 2;
+        let deserves_a_try = match self.has_had_a_place {
+            false => age(self) < age(other),
+            true => age(self) <= age(other) / 2,
+        };
 
         // A short wait needs half of its time for that try.
         let standstill = match other.last_change {
@@ -294,6 +297,16 @@ mod tests {
         assert!(displaces_at(20, 60, true));
         assert!(!displaces_at(21, 60, true));
         assert!(displaces_at(21, 60, false));
+    }
+
+    #[test]
+    fn an_older_wait_does_not_end_the_try_of_a_newer_one() {
+        let places = Places::default();
+        let polling = places.join(POLLING, Duration::MAX, at(0));
+        let _placed = places.join(PLACED, Duration::MAX, at(1));
+        let mut place = Box::pin(polling.take_place());
+        assert!((&mut place).now_or_never().is_none());
+        assert!(!places.is_challenged(PLACED, at(10)));
     }
 
     #[test]
