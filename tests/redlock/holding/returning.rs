@@ -4,7 +4,7 @@ use crate::fixture::{PROMPTLY, SOON, connect_relayed, paused, stored};
 use crate::support::{ms, secs};
 use quorumlock::{Guard, InMemory, Redlock};
 use quorumlock_masters::{Network, eventually};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -85,7 +85,7 @@ async fn a_full_master_that_extends_an_older_key_is_tried_with_one_lock_a_second
         .command(&["CONFIG", "SET", "maxmemory", "1"])
         .unwrap();
     network.relays[0].clear_log();
-    let began = Instant::now();
+    let began = network.relays[0].elapsed();
     let mut guards = Vec::new();
     for name in 0..LOCKS {
         let lock = redlock.lock(name.to_string()).ttl(secs(60));
@@ -96,7 +96,8 @@ async fn a_full_master_that_extends_an_older_key_is_tried_with_one_lock_a_second
     let sets = || network.relays[0].log_of("SET").len();
     assert!(eventually(secs(30), || sets() >= LOCKS + 5));
     let tries = (sets() - LOCKS) as u64;
-    assert!(tries <= began.elapsed().as_secs() + 1, "{tries}");
+    let lasted = network.relays[0].elapsed().saturating_sub(began);
+    assert!(tries <= lasted.as_secs() + 1, "{tries}");
 }
 
 #[tokio::test(start_paused = true)]
