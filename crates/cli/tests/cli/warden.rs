@@ -183,11 +183,11 @@ fn stop_in_launcher(fleet: &Fleet, options: &str) -> (Running, Pid) {
                 .into_iter()
                 .find(|launcher| is_launcher(*launcher));
         }
-        // The launcher may have exited or executed COMMAND before STOP arrives.
+        // The launcher may have exited, or announced or executed COMMAND, before STOP arrives.
         if let Some(launcher) = caught
             && kill_process(launcher, Signal::STOP).is_ok()
         {
-            if is_launcher(launcher) {
+            if is_launcher(launcher) && has_announced_nothing(launcher) {
                 return (running, launcher);
             }
             let _ = kill_process(launcher, Signal::CONT);
@@ -200,6 +200,12 @@ fn stop_in_launcher(fleet: &Fleet, options: &str) -> (Running, Pid) {
 fn is_launcher(pid: Pid) -> bool {
     let line = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
     line.is_ok_and(|line| line.starts_with(b"quorumlock\0@stage\0"))
+}
+
+/// The launcher replaces the socket on its standard input before it announces COMMAND's start.
+fn has_announced_nothing(launcher: Pid) -> bool {
+    let input = std::fs::read_link(format!("/proc/{}/fd/0", launcher.as_raw_nonzero()));
+    input.is_ok_and(|input| input.to_string_lossy().starts_with("socket:"))
 }
 
 #[test]
