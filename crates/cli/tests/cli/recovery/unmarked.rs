@@ -175,7 +175,7 @@ fn forget_deletes_nothing_if_only_other_data_exists() {
     assert!(said.expect(0).json()["forgotten"].is_null(), "{said:?}");
 
     let calls = fleet[0].command(&["INFO", "commandstats"]).unwrap().text();
-    assert!(!calls.contains("cmdstat_del"), "{calls}");
+    assert!(!calls.contains("cmdstat_del:"), "{calls}");
 }
 
 /// The holder's lock is lost, and other programs have written to the masters since.
