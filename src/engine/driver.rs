@@ -59,7 +59,7 @@ pub(super) async fn serve(
     tasks.admission.handle_stop();
     let _left_to_expire = tasks.drain(DRAIN_TIMEOUT).await;
 
-    // A replaced socket usually stays silent for good, so the last handle does not wait for it.
+    // A replaced socket usually never answers, so dropping the last handle does not wait for it.
     if tasks.has_retired_sockets() {
         drop(stopped.take());
         tasks.drain_retired_sockets(deadline).await;

@@ -121,7 +121,8 @@ impl Redlock {
     /// expire. Existing guards stay valid and still release on drop.
     ///
     /// It neither waits for nor counts a SET that was unanswered when its connection was replaced. If that
-    /// arrives after the process has exited, its key stays on that master until it expires.
+    /// arrives after the process has exited, or over three seconds after the last handle was dropped, its
+    /// key stays on that master until it expires.
     ///
     /// # Cancel safety
     /// If the future is dropped, the handle stays closed and cleanup continues in the background.

@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// The least time between a waiter's routine looks at `pg_locks`, which briefly stall the server's locks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A lock that has had the same holders for this long stands still. One with shorter turns keeps its waiter's place.
+/// How long a lock must have the same holders before a newer wait may take its waiter's place.
 const STANDSTILL: Duration = Duration::from_secs(3);
 
 pub(super) type Place = OwnedSemaphorePermit;
