@@ -73,7 +73,7 @@ impl<T> CatchUp<T> {
         self.probe_at.get_or_insert(now.plus(pause(ttl)));
     }
 
-    /// The master has answered in time for a lock that it may have lacked, and needs nothing more for it.
+    /// The master has taken a key, or has answered in time that it needs nothing for a lock of the pass.
     pub(crate) fn handle_answered(&mut self) {
         self.probe_at = None;
     }

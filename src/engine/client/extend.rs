@@ -23,8 +23,8 @@ pub(super) struct Run {
     contested: bool,
     /// An early extension has been requested for that reason.
     was_contested: bool,
-    /// The masters that were known to have the key before this round.
-    had_key: Members,
+    /// The masters whose pass has asked for this round.
+    catching_up: Members,
     /// The outcome has been applied to the lock.
     reported: bool,
     timed_out: bool,
@@ -35,7 +35,8 @@ impl Run {
         let claim = &extend.lock.claim;
         let ttl_ms = extend.lease.ttl_ms();
         claim.record_ttl(ttl_ms);
-        let had_key = claim.current.take();
+        claim.current.take();
+        let catching_up = claim.catching_up.take();
 
         let mut requests = Requests::new(id, cx.quorum_config.timeout_for(extend.lease.ttl()));
         let mut unadmitted = Vec::new();
@@ -66,7 +67,7 @@ impl Run {
             unadmitted,
             contested: false,
             was_contested: false,
-            had_key,
+            catching_up,
             reported: false,
             timed_out: false,
         }
@@ -198,10 +199,16 @@ impl Operation for Run {
             current.insert(master);
         }
 
-        // A full master still extends the keys that it has, which does not show that it takes others.
-        if current.get().without(self.had_key).contains(master)
-            && let Some(catch_up) = cx.watchdog.catch_up_of(master)
-        {
+        // A full master still answers for the keys that it has. So a pass goes by the answers for its
+        // own locks, and otherwise only by a key that the master has taken.
+        let is_evidence = match &reply {
+            Reply::Acquired(Ok(Acquired::Denied { .. })) | Reply::Extended(Ok(_)) => {
+                self.catching_up.contains(master) && current.get().contains(master)
+            }
+            Reply::Acquired(Ok(_)) => true,
+            _ => false,
+        };
+        if is_evidence && let Some(catch_up) = cx.watchdog.catch_up_of(master) {
             catch_up.handle_answered();
         }
 

@@ -110,6 +110,7 @@ impl Watchdog {
             if let Some(lock) = lock.upgrade().filter(may_lack)
                 && lock.update(|hold| hold.extend_now(now))
             {
+                lock.claim.catching_up.insert(master);
                 catch_up.handle_extending(lock.lease().ttl(), now);
                 early.push(lock);
             }

@@ -22,6 +22,8 @@ pub(crate) struct Claim {
     /// Masters that have shown these keys on their current socket and since the latest extension
     /// began, or in whose place that extension has found another client's. Any other master may lack them.
     pub(in crate::engine) current: AtomicMembers,
+    /// Masters whose pass has brought the next extension forward.
+    pub(in crate::engine) catching_up: AtomicMembers,
     /// Masters for which a delete was queued.
     pub(in crate::engine) deleting: AtomicMembers,
     /// Masters that confirmed deleting the keys. A repeated release finds nothing there.
@@ -89,6 +91,7 @@ impl Claim {
             written: AtomicMembers::default(),
             granted: AtomicMembers::default(),
             current: AtomicMembers::default(),
+            catching_up: AtomicMembers::default(),
             deleting: AtomicMembers::default(),
             deleted: AtomicMembers::default(),
             detached: AtomicBool::new(false),

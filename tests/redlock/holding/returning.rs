@@ -6,7 +6,7 @@ use quorumlock::{Guard, InMemory, Redlock};
 use quorumlock_masters::{Network, eventually};
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The default.
 const TTL: Duration = secs(30);
@@ -73,14 +73,10 @@ async fn a_master_that_refused_the_key_gets_it_when_it_has_memory_again() {
     assert!(eventually(SOON, || network[0].exists("a")));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_master_that_extends_an_older_key_is_tried_with_one_lock_a_second() {
+/// Fills master 0 and takes 50 locks, which it refuses. Fails if it is tried with more than one of them
+/// a second while `other_work` runs again and again.
+async fn assert_one_try_a_second(network: &Network, redlock: &Redlock, other_work: impl AsyncFn()) {
     const LOCKS: usize = 50;
-    let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
-    let _older = redlock.lock("older").ttl(secs(6)).acquire().await.unwrap();
-    network.assert_key_on_all("older", PROMPTLY);
-
     network[0]
         .command(&["CONFIG", "SET", "maxmemory", "1"])
         .unwrap();
@@ -92,12 +88,48 @@ async fn a_full_master_that_extends_an_older_key_is_tried_with_one_lock_a_second
         guards.push(lock.acquire().await.unwrap());
     }
 
-    // By the fifth try, the older lock has been extended.
+    // The pass begins first, so that it has only these locks.
     let sets = || network.relays[0].log_of("SET").len();
-    assert!(eventually(secs(30), || sets() >= LOCKS + 5));
+    assert!(eventually(SOON, || sets() > LOCKS));
+    let five_tries = async {
+        while sets() < LOCKS + 5 {
+            other_work().await;
+            sleep(ms(50)).await;
+        }
+    };
+    timeout(secs(30), five_tries).await.unwrap();
+
     let tries = (sets() - LOCKS) as u64;
     let lasted = network.relays[0].elapsed().saturating_sub(began);
     assert!(tries <= lasted.as_secs() + 1, "{tries}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_master_that_extends_an_older_key_is_tried_with_one_lock_a_second() {
+    let network = Network::start(3);
+    let redlock = connect_relayed(&network).await;
+    let older = redlock.lock("older").acquire().await.unwrap();
+    network.assert_key_on_all("older", PROMPTLY);
+
+    let extend_twice = async || {
+        let (first, second) = tokio::join!(older.extend(TTL), older.extend(TTL));
+        first.and(second).unwrap();
+    };
+    assert_one_try_a_second(&network, &redlock, extend_twice).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_master_that_has_a_rivals_key_is_tried_with_one_lock_a_second() {
+    let network = Network::start(3);
+    let redlock = connect_relayed(&network).await;
+    network[0].command(&["SET", "a", "rival"]).unwrap();
+
+    let meet_the_rival = async || {
+        let guard = redlock.lock_all(["a", "b"]).acquire().await.unwrap();
+        guard.extend(TTL).await.unwrap();
+        guard.release().await.unwrap();
+    };
+    assert_one_try_a_second(&network, &redlock, meet_the_rival).await;
 }
 
 #[tokio::test(start_paused = true)]
