@@ -228,6 +228,7 @@ impl<'a> Acquisition<'a> {
             let pause = (self.waited() / 4).clamp(POLL_INTERVAL[0], POLL_INTERVAL[1]);
             let place = timeout(pause.min(self.time_left()), &mut next_place).await;
             if place.is_ok() {
+                waiter.handle_placed(clock::now());
                 next_place.set(waiter.take_place());
             }
             let had_time = self.time_left() >= GRACE;

@@ -1,9 +1,9 @@
 //! Shares out a handle's places in the server's queues. A waiter without one can only poll, and
 //! never gets a lock that passes straight from one session to the next.
 //!
-//! Free places go to the waiters in turn. A waiter also gives up its place if its lock stands still
-//! and another's moves, or may move unseen. That needs evidence, because leaving costs a connection and
-//! the position in the server's queue: waits that kept displacing each other would never reach its front.
+//! Free places go to the waiters in turn. A waiter also gives its place to a newer one, if its lock
+//! stands still or the places do. That needs evidence, because leaving costs a connection and the
+//! position in the server's queue: waits that kept displacing each other would never reach its front.
 //!
 //! Invariant: a handle has one [`Waiter`] for a lock, the head of its local queue.
 
@@ -17,8 +17,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// The least time between a waiter's routine looks at `pg_locks`, which briefly stall the server's locks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long a lock must have the same holders before a newer wait may take its waiter's place.
+/// How long a lock must have the same holders, or the places the same waiters, before a newer wait
+/// may take a place.
 const STANDSTILL: Duration = Duration::from_secs(3);
+/// The same for the places, however short the waits are. It outlasts a wait's first statement.
+const MIN_STANDSTILL: Duration = Duration::from_millis(1_250);
 
 pub(super) type Place = OwnedSemaphorePermit;
 /// Takes over a place. If this is dropped, its waiter asks again.
@@ -32,6 +35,8 @@ pub(super) struct Places {
 #[derive(Default)]
 struct State {
     issued: usize,
+    /// When a waiter last got a place.
+    last_taken: Option<Moment>,
     waits: BTreeMap<LockId, Wait>,
 }
 
@@ -67,31 +72,40 @@ impl Wait {
         successor.is_some_and(|sender| !sender.is_closed())
     }
 
-    fn displaces(&self, other: &Self, now: Moment) -> bool {
+    /// A newer wait gets one try, and more only against a much older one, so that none keep taking turns.
+    fn deserves_a_try(&self, other: &Self, now: Moment) -> bool {
+        let age = |wait: &Self| now.since(wait.began);
+        match self.has_had_a_place {
+            false => age(self) < age(other),
+            true => age(self) <= age(other) / 2,
+        }
+    }
+
+    /// Whether `other` is seen to be in the way. No waiter has got a place since `last_taken`.
+    fn is_held_up_by(&self, other: &Self, last_taken: Option<Moment>, now: Moment) -> bool {
+        // A short wait needs half of its time for a try, and never shows a long standstill.
+        let patience = STANDSTILL.min(self.limit.min(other.limit) / 2);
+
         // A waiter looks before it gives way, so only one that cannot read `pg_locks` goes by its age.
         let still_since = match &other.holders {
             Some((_, first_seen)) => *first_seen,
             None => other.began,
         };
-
-        // One change may be a takeover, or a lock that moves at the same pace as the other.
-        let has_moved_twice = self.change_before > Some(still_since);
-
-        // A lock that one session takes again and again shows no change, so only a place can tell. A
-        // newer wait gets one try, and more only against a much older one, so that none keep taking turns.
-        let age = |wait: &Self| now.since(wait.began);
-        let deserves_a_try = match self.has_had_a_place {
-            false => age(self) < age(other),
-            true => age(self) <= age(other) / 2,
-        };
-
-        // A short wait needs half of its time for that try.
         let standstill = match other.last_change {
             Some(_) => STANDSTILL,
-            None => STANDSTILL.min(self.limit / 2),
+            None => patience,
         };
+        let lock_stands_still = now.since(still_since) > standstill;
 
-        has_moved_twice || deserves_a_try && now.since(still_since) > standstill
+        // One change may be a takeover, or a lock that moves at the same pace as the other.
+        let is_outpaced = self.change_before > Some(still_since);
+
+        // A lock can move all the time, and its waiter still be far from the front. Taking a place
+        // ends this standstill, so such waiters lose only one place at a time.
+        let places_stand_still =
+            last_taken.is_some_and(|at| now.since(at) > patience.max(MIN_STANDSTILL));
+
+        lock_stands_still || is_outpaced || places_stand_still
     }
 }
 
@@ -99,10 +113,11 @@ impl State {
     /// The lock of the newest waiter that may displace the one for `id`.
     fn challenger(&self, id: LockId, now: Moment) -> Option<LockId> {
         let placed = self.waits.get(&id)?;
-        let challengers = self
-            .waits
-            .iter()
-            .filter(|(_, wait)| wait.wants_a_place() && wait.displaces(placed, now));
+        let challengers = self.waits.iter().filter(|(_, wait)| {
+            wait.wants_a_place()
+                && wait.deserves_a_try(placed, now)
+                && wait.is_held_up_by(placed, self.last_taken, now)
+        });
         let (challenger, _) = challengers.max_by_key(|(_, wait)| wait.began)?;
         Some(*challenger)
     }
@@ -168,6 +183,9 @@ impl Places {
     pub(super) fn successor(&self, id: LockId, now: Moment) -> Option<Successor> {
         let mut state = locked(&self.state);
         let challenger = state.challenger(id, now)?;
+
+        // The place changes hands only after a cancellation. No other waiter should yield meanwhile.
+        state.last_taken = Some(now);
         state.waits.get_mut(&challenger)?.successor.take()
     }
 }
@@ -192,16 +210,20 @@ impl Waiter<'_> {
                 }
             }
         };
-        let place = tokio::select! {
+        tokio::select! {
             biased;
             Ok(place) = Arc::clone(&self.places.free).acquire_owned() => place,
             place = inherited => place,
-        };
+        }
+    }
 
-        if let Some(wait) = locked(&self.places.state).waits.get_mut(&self.id) {
+    /// Notes that [`take_place`](Self::take_place) has completed.
+    pub(super) fn handle_placed(&self, now: Moment) {
+        let mut state = locked(&self.places.state);
+        state.last_taken = Some(now);
+        if let Some(wait) = state.waits.get_mut(&self.id) {
             wait.has_had_a_place = true;
         }
-        place
     }
 }
 
@@ -276,9 +298,7 @@ mod tests {
         let polling = places.join(POLLING, Duration::from_secs(limit), at(10));
         places.observe(PLACED, vec![7], at(10));
         if has_had_a_place {
-            places.set(1);
-            assert!(polling.take_place().now_or_never().is_some());
-            places.set(0);
+            polling.handle_placed(at(10));
         }
 
         let mut place = Box::pin(polling.take_place());
@@ -303,10 +323,53 @@ mod tests {
     fn an_older_wait_does_not_end_the_try_of_a_newer_one() {
         let places = Places::default();
         let polling = places.join(POLLING, Duration::MAX, at(0));
-        let _placed = places.join(PLACED, Duration::MAX, at(1));
+        let placed = places.join(PLACED, Duration::MAX, at(1));
+        placed.handle_placed(at(1));
+        for second in 2..10 {
+            places.observe(POLLING, vec![second], at(second as u64));
+        }
+
         let mut place = Box::pin(polling.take_place());
         assert!((&mut place).now_or_never().is_none());
         assert!(!places.is_challenged(PLACED, at(10)));
+    }
+
+    #[test]
+    fn a_wait_whose_lock_moves_gives_way_only_if_the_places_stand_still() {
+        let displaces = |placed_at, limit| {
+            let places = Places::default();
+            let placed = places.join(PLACED, Duration::MAX, at(0));
+            placed.handle_placed(at(placed_at));
+            for second in 0..=10 {
+                places.observe(PLACED, vec![second], at(second as u64));
+            }
+
+            let polling = places.join(POLLING, Duration::from_secs(limit), at(9));
+            let mut place = Box::pin(polling.take_place());
+            assert!((&mut place).now_or_never().is_none());
+            let is_displaced = places.successor(PLACED, at(10)).is_some();
+
+            // That ends the standstill.
+            assert!((&mut place).now_or_never().is_none());
+            assert!(!places.is_challenged(PLACED, at(10)));
+            is_displaced
+        };
+
+        assert!(displaces(6, 60));
+        assert!(!displaces(8, 60));
+        assert!(displaces(8, 3));
+        assert!(!displaces(9, 1));
+    }
+
+    #[test]
+    fn a_short_wait_gives_way_after_half_of_its_time() {
+        let places = Places::default();
+        let _placed = places.join(PLACED, Duration::from_secs(3), at(0));
+        let polling = places.join(POLLING, Duration::MAX, at(1));
+        let mut place = Box::pin(polling.take_place());
+        assert!((&mut place).now_or_never().is_none());
+        assert!(!places.is_challenged(PLACED, at(1)));
+        assert!(places.is_challenged(PLACED, at(2)));
     }
 
     #[test]

@@ -188,6 +188,26 @@ LOADS = (
         duration=30,
     ),
     Load(
+        "ledger of one session, short retries",
+        (standby(4, wait=2), ledger(wait=8)),
+        (replace(STEADY_LEDGER, turn=0.9),),
+        partitions=4,
+        stated_limit=4,
+    ),
+    Load(
+        "ledger beside 2 long queues",
+        (Workers(2, (0.05,), wait=None), ledger(wait=3, delay=9)),
+        (Rivals("job", names=2, sessions=12, turn=0.5), STEADY_LEDGER),
+        stated_limit=4,
+        duration=16,
+    ),
+    Load(
+        "slow ledger beside 3 older waits",
+        (Workers(3, (0.05,), wait=None, once=True), ledger(wait=20, delay=5)),
+        (Rivals("job", names=3, sessions=20, turn=0.5), replace(STEADY_LEDGER, turn=2.9)),
+        stated_limit=4,
+    ),
+    Load(
         "8 names in turns of 2 s, 4 of 0.1 s",
         (Workers(8, (0.05,), wait=20), Workers(4, (0.5,), wait=20, prefix="fast")),
         (Rivals("job", names=8, sessions=2, turn=2), Rivals("fast", names=4, sessions=2, turn=0.1)),
