@@ -22,6 +22,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const STANDSTILL: Duration = Duration::from_secs(3);
 /// The same for the places, however short the waits are. It outlasts a wait's first statement.
 const MIN_STANDSTILL: Duration = Duration::from_millis(1_250);
+/// A wait with less time left soon frees its place by itself.
+const ABOUT_TO_END: Duration = Duration::from_secs(1);
 
 pub(super) type Place = OwnedSemaphorePermit;
 /// Takes over a place. If this is dropped, its waiter asks again.
@@ -72,9 +74,16 @@ impl Wait {
         successor.is_some_and(|sender| !sender.is_closed())
     }
 
-    /// A newer wait gets one try, and more only against a much older one, so that none keep taking turns.
     fn deserves_a_try(&self, other: &Self, now: Moment) -> bool {
         let age = |wait: &Self| now.since(wait.began);
+
+        // Waits that are retried with one short limit would cancel each other just before their ends.
+        // Each cancellation costs a login, and slow logins make the other waiters yield their connections.
+        if self.limit == other.limit && other.limit.saturating_sub(age(other)) < ABOUT_TO_END {
+            return false;
+        }
+
+        // A newer wait gets one try, and more only against a much older one, so that none keep taking turns.
         match self.has_had_a_place {
             false => age(self) < age(other),
             true => age(self) <= age(other) / 2,
@@ -370,6 +379,21 @@ mod tests {
         assert!((&mut place).now_or_never().is_none());
         assert!(!places.is_challenged(PLACED, at(1)));
         assert!(places.is_challenged(PLACED, at(2)));
+    }
+
+    #[test]
+    fn a_wait_that_is_about_to_end_gives_way_only_to_one_with_another_limit() {
+        let is_challenged = |limit| {
+            let places = Places::default();
+            let _placed = places.join(PLACED, Duration::from_millis(2_500), at(0));
+            let polling = places.join(POLLING, Duration::from_millis(limit), at(1));
+            let mut place = Box::pin(polling.take_place());
+            assert!((&mut place).now_or_never().is_none());
+            places.is_challenged(PLACED, at(2))
+        };
+
+        assert!(!is_challenged(2_500));
+        assert!(is_challenged(5_000));
     }
 
     #[test]
