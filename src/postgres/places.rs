@@ -92,8 +92,8 @@ impl Wait {
 
     /// Whether `other` is seen to be in the way. No waiter has got a place since `last_taken`.
     fn is_held_up_by(&self, other: &Self, last_taken: Option<Moment>, now: Moment) -> bool {
-        // A short wait needs half of its time for a try, and never shows a long standstill.
-        let patience = STANDSTILL.min(self.limit.min(other.limit) / 2);
+        // A short wait needs most of its time for a try, and never shows a long standstill.
+        let patience = STANDSTILL.min(self.limit.min(other.limit) / 3);
 
         // A waiter looks before it gives way, so only one that cannot read `pg_locks` goes by its age.
         let still_since = match &other.holders {
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_wait_gets_a_place_while_it_has_half_of_its_time() {
+    fn a_short_wait_gets_a_place_while_it_has_most_of_its_time() {
         assert!(displaces_at(12, 3, false));
         assert!(!displaces_at(12, 60, false));
     }
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_wait_gives_way_after_half_of_its_time() {
+    fn a_short_wait_gives_way_after_a_third_of_its_time() {
         let places = Places::default();
         let _placed = places.join(PLACED, Duration::from_secs(3), at(0));
         let polling = places.join(POLLING, Duration::MAX, at(1));

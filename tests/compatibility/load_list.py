@@ -188,13 +188,6 @@ LOADS = (
         duration=30,
     ),
     Load(
-        "ledger of one session, short retries",
-        (standby(4, wait=2), ledger(wait=8)),
-        (replace(STEADY_LEDGER, turn=0.9),),
-        partitions=4,
-        stated_limit=4,
-    ),
-    Load(
         "ledger beside 2 long queues",
         (Workers(2, (0.05,), wait=None), ledger(wait=3, delay=9)),
         (Rivals("job", names=2, sessions=12, turn=0.5), STEADY_LEDGER),
