@@ -117,6 +117,12 @@ fn seed_1219_is_safe_although_no_write_vanishes() {
     assert_safe_with_every_write(&draw(World::Assumed, 1219));
 }
 
+/// A holder on a bare quorum needs a master that has failed over, and is too full to write its marker.
+#[test]
+fn a_master_that_rejects_its_marker_still_extends_a_lock() {
+    assert_safe_with_every_write(&draw(World::Births, 733_369));
+}
+
 /// A block can begin at any time, not only when a check triggers it.
 #[test]
 fn no_block_separates_a_check_from_its_write_in_unfenced_worlds() {

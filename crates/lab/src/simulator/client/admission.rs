@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// The minimum and maximum reconnect delay.
 const RECONNECT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(50));
+/// When to ask again after a master has rejected an admission request.
+const RETRY_AFTER: Duration = RECONNECT.1;
 
 /// What a client knows of its masters.
 pub(super) struct Masters<R: Rules> {
@@ -33,6 +35,8 @@ pub(super) struct Masters<R: Rules> {
     next_due: Moment,
     /// The deadline of each in-flight admission request.
     asked_until: [Option<Moment>; MAX_MASTERS],
+    /// When to begin again with each master that has rejected one.
+    retry_at: [Option<Moment>; MAX_MASTERS],
     /// For each master, the admission (identified by its time) after which its fencing counter was
     /// last restored.
     restored: [Option<ServerTime>; MAX_MASTERS],
@@ -69,6 +73,7 @@ impl<R: Rules> Masters<R> {
             is_due: setting.is_new,
             next_due: Moment::MAX,
             asked_until: [None; MAX_MASTERS],
+            retry_at: [None; MAX_MASTERS],
             restored: [None; MAX_MASTERS],
             cleanup: Default::default(),
         };
@@ -126,21 +131,23 @@ impl<R: Rules> Masters<R> {
     }
 
     pub(super) fn handle_marker(&mut self, slot: usize, reply: Reply, now: Moment) {
-        let Some(until) = &mut self.asked_until[slot] else {
+        if self.asked_until[slot].take().is_none() {
             return;
-        };
+        }
+
         if let Reply::Marker(reading) = reply {
-            self.asked_until[slot] = None;
             self.handle_reading(slot, &reading, now);
         } else {
-            // Treat an error like a timeout, and retry on a new connection.
-            *until = now;
+            // As in the library, the connection stays: a full master still extends and deletes keys.
+            self.admission.handle_disconnected(slot);
+            self.retry_at[slot] = Some(now.plus(RETRY_AFTER));
         }
         self.is_due = true;
     }
 
     pub(super) fn handle_broken(&mut self, slot: usize) {
         self.asked_until[slot] = None;
+        self.retry_at[slot] = None;
         self.admission.handle_disconnected(slot);
         self.is_due = true;
     }
@@ -197,6 +204,9 @@ impl<R: Rules> Masters<R> {
                 self.admission.handle_disconnected(slot);
                 drop_connection(env, me, slot);
             }
+            if self.retry_at[slot].take_if(|at| now >= *at).is_some() {
+                self.admission.handle_connected(slot);
+            }
         }
         for slot in 0..list.len() {
             while self.may_poll(slot, list.len())
@@ -224,8 +234,8 @@ impl<R: Rules> Masters<R> {
                 }
             }
         }
-        let asked = self.asked_until.iter().flatten().copied();
-        let due = self.admission.next_due(now).into_iter().chain(asked).min();
+        let timers = self.asked_until.into_iter().chain(self.retry_at);
+        let due = timers.chain([self.admission.next_due(now)]).flatten().min();
         self.next_due = due.unwrap_or(Moment::MAX);
     }
 
