@@ -334,8 +334,8 @@ mod tests {
         let polling = places.join(POLLING, Duration::MAX, at(0));
         let placed = places.join(PLACED, Duration::MAX, at(1));
         placed.handle_placed(at(1));
-        for second in 2..10 {
-            places.observe(POLLING, vec![second], at(second as u64));
+        for (holder, second) in (0..).zip(2..10) {
+            places.observe(POLLING, vec![holder], at(second));
         }
 
         let mut place = Box::pin(polling.take_place());
@@ -349,8 +349,8 @@ mod tests {
             let places = Places::default();
             let placed = places.join(PLACED, Duration::MAX, at(0));
             placed.handle_placed(at(placed_at));
-            for second in 0..=10 {
-                places.observe(PLACED, vec![second], at(second as u64));
+            for (holder, second) in (0..).zip(0..=10) {
+                places.observe(PLACED, vec![holder], at(second));
             }
 
             let polling = places.join(POLLING, Duration::from_secs(limit), at(9));
