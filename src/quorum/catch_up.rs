@@ -73,6 +73,11 @@ impl<T> CatchUp<T> {
         self.probe_at.get_or_insert(now.plus(pause(ttl)));
     }
 
+    /// An extension has missed the master because it began before the new connection. That is no refusal.
+    pub(crate) fn handle_outdated_extension(&mut self, now: Moment) {
+        self.wanted_at = self.wanted_at.min(now);
+    }
+
     /// The master has taken a key, or has answered in time that it needs nothing for a lock of the pass.
     pub(crate) fn handle_answered(&mut self) {
         self.probe_at = None;

@@ -363,3 +363,30 @@ fn a_late_reply_about_a_contender_does_not_keep_the_key_from_a_master() {
         ..plan(vec![client(Leader, 60_000, 2_000), crowd], faults)
     });
 }
+
+/// Master 1 reconnects while an early extension for master 2 is in flight.
+#[test]
+fn a_master_that_reconnects_during_an_extension_gets_the_key_without_a_pause() {
+    let crowd = Client {
+        tasks: 6,
+        ..client(Leader, 60_000, 200)
+    };
+    let faults = vec![
+        Fault(Reject(0, "LOADING"), 2_881, 3_226),
+        Fault(Hang(1), 2_881, 3_226),
+        Fault(Restart(2, Empty), 3_658, 4_275),
+        cut(None, 3, 3_658, 4_275),
+        cut(None, 4, 4_715, 7_263),
+        Fault(Restart(0, Kept), 4_715, 7_263),
+        Fault(Restart(1, Kept), 7_706, 10_055),
+        Fault(Reject(2, "LOADING"), 7_706, 10_055),
+        cut(None, 3, 10_460, 13_402),
+        Fault(Reject(4, "LOADING"), 10_460, 13_402),
+    ];
+    passes(&Plan {
+        seed: 927_301_353,
+        masters: 5,
+        duration: 16_000,
+        ..plan(vec![client(Leader, 60_000, 200), crowd], faults)
+    });
+}

@@ -15,6 +15,7 @@ use std::sync::Arc;
 pub(super) struct Run {
     extend: Extend,
     round: ExtendRound,
+    began: Moment,
     requests: Requests,
     faults: Vec<(usize, Fault)>,
     /// The replicated masters that are not admitted, so that their extension does not count.
@@ -62,6 +63,7 @@ impl Run {
         Self {
             round: ExtendRound::begin(&cx.quorum_config, &extend.lease, now),
             extend,
+            began: now,
             requests,
             faults: Vec::new(),
             unadmitted,
@@ -141,7 +143,14 @@ impl Run {
 
         let current = lock.claim.current.get();
         for master in (0..cx.quorum_config.masters).filter(|master| !current.contains(*master)) {
-            if let Some(catch_up) = cx.watchdog.catch_up_of(master) {
+            let Some(catch_up) = cx.watchdog.catch_up_of(master) else {
+                continue;
+            };
+
+            // The pass of a master that has just reconnected had to skip this lock.
+            if cx.links[master].connected_at >= self.began {
+                catch_up.handle_outdated_extension(now);
+            } else {
                 catch_up.handle_missed_extension(self.extend.lease.ttl(), now);
             }
         }
