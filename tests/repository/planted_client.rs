@@ -31,7 +31,7 @@ const BUGS: &[(&str, &str, &str)] = &[
         "true",
     ),
     // A finished period is not recorded.
-    ("Periods", "result.is_ok()", "false"),
+    ("Periods", "self.complete_period(period).await", "Ok(())"),
     // A cancelled attempt is not rolled back.
     ("Cleanup", "self.core.send(Request::RollBack(claim))", "()"),
     // A delete that was in flight is not repeated on the next socket.
