@@ -218,7 +218,6 @@ impl<'a> Acquisition<'a> {
         let places = &pool.limit.places;
         let waiter = places.join(self.key.id, self.request.wait, clock::now());
         let mut next_place = pin!(waiter.take_place());
-        let mut kept_place = None;
         let mut retries = 0;
         while !self.time_left().is_zero() {
             if !matches!(last, Answer::Denied) {
@@ -226,19 +225,14 @@ impl<'a> Acquisition<'a> {
                 sleep(backoff.min(self.time_left())).await;
                 retries += 1;
             }
-
-            let mut place = kept_place.take();
             let pause = (self.waited() / 4).clamp(POLL_INTERVAL[0], POLL_INTERVAL[1]);
-            if place.is_none()
-                && let Ok(taken) = timeout(pause.min(self.time_left()), &mut next_place).await
-            {
-                place = Some(taken);
+            let place = timeout(pause.min(self.time_left()), &mut next_place).await;
+            if place.is_ok() {
                 waiter.handle_placed(clock::now());
                 next_place.set(waiter.take_place());
             }
-
             let had_time = self.time_left() >= GRACE;
-            let result = self.attempt(place.is_some()).await;
+            let result = self.attempt(place.is_ok()).await;
             self.pending.nesting = nesting;
             match result {
                 Ok(guard) => {
@@ -261,18 +255,9 @@ impl<'a> Acquisition<'a> {
                 }
                 Err(answer) => last = answer,
             }
-
-            // Only a statement that has yielded passes its place on. One that has outlasted its limit
-            // may be on a dead session, whose cleanup takes seconds.
-            if let Some(place) = place {
-                let yielded = locked(&self.yielded).take();
-                if let Some(yielded) = yielded {
-                    self.pass_on(place, yielded).await;
-                } else if matches!(last, Answer::Denied) && waiter.keeps_place(clock::now()) {
-                    kept_place = Some(place);
-                }
+            if let Ok(place) = place {
+                self.pass_on(place).await;
             }
-
             if !self.time_left().is_zero() {
                 self.report(&last).await;
             }
@@ -282,7 +267,12 @@ impl<'a> Acquisition<'a> {
 
     /// Frees a place, or gives it to the successor. A statement that has yielded waits on the server
     /// until its cancellation arrives, so it keeps the place for that long.
-    async fn pass_on(&self, place: Place, yielded: Yielded) {
+    async fn pass_on(&self, place: Place) {
+        // A statement that has outlasted its limit may be on a dead session, whose cleanup takes seconds.
+        let Some(yielded) = locked(&self.yielded).take() else {
+            return;
+        };
+
         let cancelled = self.pool.cleaned_up(self.key.id);
         timeout(self.time_left(), cancelled).await.unwrap_or(());
 

@@ -54,8 +54,6 @@ struct Wait {
     last_change: Option<Moment>,
     change_before: Option<Moment>,
     has_had_a_place: bool,
-    /// Whether it has shown that another wait was in its way.
-    has_displaced: bool,
     /// Where to send a place, while it wants one.
     successor: Option<Successor>,
 }
@@ -172,7 +170,6 @@ impl Places {
             last_change: None,
             change_before: None,
             has_had_a_place: false,
-            has_displaced: false,
             successor: None,
         };
         locked(&self.state).waits.insert(id, wait);
@@ -198,10 +195,7 @@ impl Places {
 
         // The place changes hands only after a cancellation. No other waiter should yield meanwhile.
         state.last_taken = Some(now);
-
-        let challenger = state.waits.get_mut(&challenger)?;
-        challenger.has_displaced = true;
-        challenger.successor.take()
+        state.waits.get_mut(&challenger)?.successor.take()
     }
 }
 
@@ -239,19 +233,6 @@ impl Waiter<'_> {
         if let Some(wait) = state.waits.get_mut(&self.id) {
             wait.has_had_a_place = true;
         }
-    }
-
-    /// Whether it keeps its place for another statement. It does if the place would go to a wait
-    /// that it may displace again, which would cost it a second standstill.
-    pub(super) fn keeps_place(&self, now: Moment) -> bool {
-        let state = locked(&self.places.state);
-        let Some(wait) = state.waits.get(&self.id).filter(|wait| wait.has_displaced) else {
-            return false;
-        };
-
-        let in_line = state.waits.values().filter(|other| other.wants_a_place());
-        let newest = in_line.max_by_key(|other| other.began);
-        newest.is_some_and(|other| wait.deserves_a_try(other, now))
     }
 }
 
@@ -345,30 +326,6 @@ mod tests {
         assert!(displaces_at(20, 60, true));
         assert!(!displaces_at(21, 60, true));
         assert!(displaces_at(21, 60, false));
-    }
-
-    #[test]
-    fn a_wait_keeps_the_place_that_it_took_while_only_much_older_ones_want_it() {
-        let places = Places::default();
-        let older = places.join(PLACED, Duration::MAX, at(0));
-        let newer = places.join(POLLING, Duration::MAX, at(10));
-        let mut older_place = Box::pin(older.take_place());
-        let mut newer_place = Box::pin(newer.take_place());
-
-        // A place that came free goes round as usual.
-        assert!((&mut older_place).now_or_never().is_none());
-        assert!(!newer.keeps_place(at(11)));
-
-        assert!((&mut newer_place).now_or_never().is_none());
-        assert!(places.successor(PLACED, at(11)).is_some());
-        newer.handle_placed(at(11));
-        assert!(newer.keeps_place(at(20)));
-        assert!(!newer.keeps_place(at(21)));
-
-        let similar = places.join(LockId::One(3), Duration::MAX, at(9));
-        let mut similar_place = Box::pin(similar.take_place());
-        assert!((&mut similar_place).now_or_never().is_none());
-        assert!(!newer.keeps_place(at(12)));
     }
 
     #[test]

@@ -201,14 +201,6 @@ LOADS = (
         stated_limit=4,
     ),
     Load(
-        "slow ledger, 3 partitions awaited",
-        (standby(3, wait=None), ledger(wait=6, delay=12)),
-        (replace(STEADY_LEDGER, turn=3),),
-        partitions=3,
-        stated_limit=4,
-        duration=28,
-    ),
-    Load(
         "8 names in turns of 2 s, 4 of 0.1 s",
         (Workers(8, (0.05,), wait=20), Workers(4, (0.5,), wait=20, prefix="fast")),
         (Rivals("job", names=8, sessions=2, turn=2), Rivals("fast", names=4, sessions=2, turn=0.1)),
