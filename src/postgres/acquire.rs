@@ -262,6 +262,8 @@ impl<'a> Acquisition<'a> {
                 self.report(&last).await;
             }
         }
+
+        waiter.handle_timed_out();
         Err(last)
     }
 

@@ -10,7 +10,7 @@
 use super::key::LockId;
 use super::locked;
 use crate::quorum::Moment;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -24,6 +24,8 @@ const STANDSTILL: Duration = Duration::from_secs(3);
 const MIN_STANDSTILL: Duration = Duration::from_millis(1_250);
 /// A wait with less time left soon frees its place by itself.
 const ABOUT_TO_END: Duration = Duration::from_secs(1);
+/// Bounds the memory of waits that are never retried. A forgotten one counts as new.
+const MAX_TIMED_OUT: usize = 1_024;
 
 pub(super) type Place = OwnedSemaphorePermit;
 /// Takes over a place. If this is dropped, its waiter asks again.
@@ -40,6 +42,8 @@ struct State {
     /// When a waiter last got a place.
     last_taken: Option<Moment>,
     waits: BTreeMap<LockId, Wait>,
+    /// The locks whose latest wait has run out, the newest first.
+    timed_out: VecDeque<LockId>,
 }
 
 /// What a waiter has seen of its lock.
@@ -47,6 +51,8 @@ struct Wait {
     began: Moment,
     /// For how long its request may wait in all.
     limit: Duration,
+    /// Whether the previous wait for its lock ran out.
+    is_retry: bool,
     /// The holders' process IDs at the latest look, and when these were first seen.
     holders: Option<(Vec<i32>, Moment)>,
     next_look: Moment,
@@ -79,7 +85,8 @@ impl Wait {
 
         // Waits that are retried with one short limit would cancel each other just before their ends.
         // Each cancellation costs a login, and slow logins make the other waiters yield their connections.
-        if self.limit == other.limit && other.limit.saturating_sub(age(other)) < ABOUT_TO_END {
+        let is_about_to_end = other.limit.saturating_sub(age(other)) < ABOUT_TO_END;
+        if self.is_retry && self.limit == other.limit && is_about_to_end {
             return false;
         }
 
@@ -162,9 +169,14 @@ impl Places {
 
     /// Starts the wait for a lock, by a request that may wait for `limit` in all.
     pub(super) fn join(&self, id: LockId, limit: Duration, now: Moment) -> Waiter<'_> {
+        let mut state = locked(&self.state);
+        let is_retry = state.timed_out.contains(&id);
+        state.timed_out.retain(|other| *other != id);
+
         let wait = Wait {
             began: now,
             limit,
+            is_retry,
             holders: None,
             next_look: now,
             last_change: None,
@@ -172,7 +184,7 @@ impl Places {
             has_had_a_place: false,
             successor: None,
         };
-        locked(&self.state).waits.insert(id, wait);
+        state.waits.insert(id, wait);
         Waiter { places: self, id }
     }
 
@@ -233,6 +245,13 @@ impl Waiter<'_> {
         if let Some(wait) = state.waits.get_mut(&self.id) {
             wait.has_had_a_place = true;
         }
+    }
+
+    /// Notes that the wait has run out, so that the next one for its lock is a retry.
+    pub(super) fn handle_timed_out(&self) {
+        let timed_out = &mut locked(&self.places.state).timed_out;
+        timed_out.push_front(self.id);
+        timed_out.truncate(MAX_TIMED_OUT);
     }
 }
 
@@ -382,9 +401,17 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_that_is_about_to_end_gives_way_only_to_one_with_another_limit() {
-        let is_challenged = |limit| {
+    fn a_wait_that_is_about_to_end_gives_way_except_to_a_retry_with_its_limit() {
+        // Each entry says whether an earlier wait for the polling lock timed out.
+        let is_challenged = |limit, earlier: &[bool]| {
             let places = Places::default();
+            for has_timed_out in earlier {
+                let waiter = places.join(POLLING, Duration::ZERO, at(0));
+                if *has_timed_out {
+                    waiter.handle_timed_out();
+                }
+            }
+
             let _placed = places.join(PLACED, Duration::from_millis(2_500), at(0));
             let polling = places.join(POLLING, Duration::from_millis(limit), at(1));
             let mut place = Box::pin(polling.take_place());
@@ -392,8 +419,10 @@ mod tests {
             places.is_challenged(PLACED, at(2))
         };
 
-        assert!(!is_challenged(2_500));
-        assert!(is_challenged(5_000));
+        assert!(!is_challenged(2_500, &[true]));
+        assert!(is_challenged(5_000, &[true]));
+        assert!(is_challenged(2_500, &[]));
+        assert!(is_challenged(2_500, &[true, false]));
     }
 
     #[test]

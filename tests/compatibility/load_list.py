@@ -180,6 +180,12 @@ LOADS = (
         partitions=24,
     ),
     Load(
+        "ledger of one session, equal short waits",
+        (standby(16, wait=2), ledger(wait=2)),
+        (STEADY_LEDGER,),
+        partitions=16,
+    ),
+    Load(
         "ledger of one session, one takeover",
         (standby(8, wait=None), ledger(wait=5, delay=18)),
         (STEADY_LEDGER,),
