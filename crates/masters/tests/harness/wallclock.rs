@@ -76,7 +76,8 @@ fn time_follows_the_shift_on_every_flavour() {
             Shift::Behind(HOUR),
             Shift::Behind(Duration::from_micros(1_500_000)),
             Shift::Ahead(Duration::from_micros(999_999)),
-            Shift::Ahead(HOUR * 24 * 365 * 10),
+            // More than 32 bits of milliseconds. A step of years can keep Redis 8.8 busy for seconds.
+            Shift::Ahead(HOUR * 24 * 60),
             Shift::None,
         ] {
             server.shift_clock(shift);
