@@ -162,6 +162,9 @@ async fn an_extension_that_a_release_overtakes_reports_nothing() {
     drop(guard);
     tokio::time::sleep(ms(300)).await;
     (0..3).for_each(|master| masters.recover(master));
+
+    // Another thread emits the events. A paused clock would skip the wait for it.
+    tokio::time::resume();
     flush_events(&masters).await;
 
     let events = watch.captured.on("brief");
