@@ -263,7 +263,7 @@ impl<'a> Acquisition<'a> {
             }
         }
 
-        waiter.handle_timed_out();
+        waiter.handle_timed_out(clock::now());
         Err(last)
     }
 
