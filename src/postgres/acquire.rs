@@ -263,7 +263,7 @@ impl<'a> Acquisition<'a> {
             }
         }
 
-        waiter.handle_timed_out(clock::now());
+        waiter.handle_timed_out();
         Err(last)
     }
 

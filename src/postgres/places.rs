@@ -2,9 +2,8 @@
 //! never gets a lock that passes straight from one session to the next.
 //!
 //! Free places go to the waiters in turn. A waiter also gives its place to a newer one, if its lock
-//! stands still, the places do, or the newer one is running out of time. That needs evidence, because
-//! leaving costs a connection and the position in the server's queue: waits that kept displacing each
-//! other would never reach its front.
+//! stands still or the places do. That needs evidence, because leaving costs a connection and the
+//! position in the server's queue: waits that kept displacing each other would never reach its front.
 //!
 //! Invariant: a handle has one [`Waiter`] for a lock, the head of its local queue.
 
@@ -45,8 +44,6 @@ struct State {
     waits: BTreeMap<LockId, Wait>,
     /// The locks whose latest wait has run out, the newest first.
     timed_out: VecDeque<LockId>,
-    /// When a wait for any lock last ran out.
-    last_timeout: Option<Moment>,
 }
 
 /// What a waiter has seen of its lock.
@@ -83,16 +80,12 @@ impl Wait {
         successor.is_some_and(|sender| !sender.is_closed())
     }
 
-    fn time_left(&self, now: Moment) -> Duration {
-        self.limit.saturating_sub(now.since(self.began))
-    }
-
     fn deserves_a_try(&self, other: &Self, now: Moment) -> bool {
         let age = |wait: &Self| now.since(wait.began);
 
         // Waits that are retried with one short limit would cancel each other just before their ends.
         // Each cancellation costs a login, and slow logins make the other waiters yield their connections.
-        let is_about_to_end = other.time_left(now) < ABOUT_TO_END;
+        let is_about_to_end = other.limit.saturating_sub(age(other)) < ABOUT_TO_END;
         if self.is_retry && self.limit == other.limit && is_about_to_end {
             return false;
         }
@@ -130,18 +123,6 @@ impl Wait {
 
         lock_stands_still || is_outpaced || places_stand_still
     }
-
-    /// Whether this wait may run out before it sees a standstill, while `other` has time to spare.
-    fn is_more_urgent_than(&self, other: &Self, last_timeout: Option<Moment>, now: Moment) -> bool {
-        // A standby's waits run out with or without a place, and would keep displacing the others.
-        if last_timeout.is_some_and(|at| now.since(at) <= self.limit) {
-            return false;
-        }
-
-        // Most waits get their lock or a free place early, at no cost to another.
-        let is_overdue = now.since(self.began) > self.limit / 4;
-        is_overdue && self.time_left(now) < other.time_left(now) / 2
-    }
 }
 
 impl State {
@@ -151,8 +132,7 @@ impl State {
         let challengers = self.waits.iter().filter(|(_, wait)| {
             wait.wants_a_place()
                 && wait.deserves_a_try(placed, now)
-                && (wait.is_held_up_by(placed, self.last_taken, now)
-                    || wait.is_more_urgent_than(placed, self.last_timeout, now))
+                && wait.is_held_up_by(placed, self.last_taken, now)
         });
         let (challenger, _) = challengers.max_by_key(|(_, wait)| wait.began)?;
         Some(*challenger)
@@ -268,11 +248,10 @@ impl Waiter<'_> {
     }
 
     /// Notes that the wait has run out, so that the next one for its lock is a retry.
-    pub(super) fn handle_timed_out(&self, now: Moment) {
-        let mut state = locked(&self.places.state);
-        state.last_timeout = Some(now);
-        state.timed_out.push_front(self.id);
-        state.timed_out.truncate(MAX_TIMED_OUT);
+    pub(super) fn handle_timed_out(&self) {
+        let timed_out = &mut locked(&self.places.state).timed_out;
+        timed_out.push_front(self.id);
+        timed_out.truncate(MAX_TIMED_OUT);
     }
 }
 
@@ -294,12 +273,6 @@ mod tests {
         Moment::ZERO.plus(Duration::from_secs(seconds))
     }
 
-    /// For a while after this no wait is urgent, so that only standstills count.
-    fn time_out_another_wait(places: &Places, second: u64) {
-        let waiter = places.join(LockId::One(3), Duration::ZERO, at(second));
-        waiter.handle_timed_out(at(second));
-    }
-
     /// One wait has a place from second 0, and another polls from second 10. Each sees its lock
     /// change hands at the given seconds. Returns whether the second displaces the first at 14.
     fn displaces(placed_changes: &[u64], polling_changes: &[u64], limit: u64) -> bool {
@@ -314,7 +287,6 @@ mod tests {
         let polling = places.join(POLLING, Duration::from_secs(limit), at(10));
         observe(PLACED, 0, placed_changes);
         observe(POLLING, 10, polling_changes);
-        time_out_another_wait(&places, 14);
 
         // A successor that gets no place asks again, and one that has left is not picked.
         let mut place = Box::pin(polling.take_place());
@@ -353,7 +325,6 @@ mod tests {
         let _placed = places.join(PLACED, Duration::MAX, at(0));
         let polling = places.join(POLLING, Duration::from_secs(limit), at(10));
         places.observe(PLACED, vec![7], at(10));
-        time_out_another_wait(&places, second);
         if has_had_a_place {
             polling.handle_placed(at(10));
         }
@@ -392,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_whose_lock_moves_gives_way_if_the_places_stand_still() {
+    fn a_wait_whose_lock_moves_gives_way_only_if_the_places_stand_still() {
         let displaces = |placed_at, limit| {
             let places = Places::default();
             let placed = places.join(PLACED, Duration::MAX, at(0));
@@ -400,7 +371,6 @@ mod tests {
             for (holder, second) in (0..).zip(0..=10) {
                 places.observe(PLACED, vec![holder], at(second));
             }
-            time_out_another_wait(&places, 10);
 
             let polling = places.join(POLLING, Duration::from_secs(limit), at(9));
             let mut place = Box::pin(polling.take_place());
@@ -438,7 +408,7 @@ mod tests {
             for has_timed_out in earlier {
                 let waiter = places.join(POLLING, Duration::ZERO, at(0));
                 if *has_timed_out {
-                    waiter.handle_timed_out(at(0));
+                    waiter.handle_timed_out();
                 }
             }
 
@@ -453,27 +423,6 @@ mod tests {
         assert!(is_challenged(5_000, &[true]));
         assert!(is_challenged(2_500, &[]));
         assert!(is_challenged(2_500, &[true, false]));
-    }
-
-    #[test]
-    fn a_wait_with_time_to_spare_gives_way_to_one_that_is_running_out() {
-        // The polling wait lasts from second 10 to 18. The other's lock has just moved.
-        let is_challenged = |second, placed_limit, last_timeout| {
-            let places = Places::default();
-            time_out_another_wait(&places, last_timeout);
-            let _placed = places.join(PLACED, Duration::from_secs(placed_limit), at(0));
-            places.observe(PLACED, vec![7], at(second));
-
-            let polling = places.join(POLLING, Duration::from_secs(8), at(10));
-            let mut place = Box::pin(polling.take_place());
-            assert!((&mut place).now_or_never().is_none());
-            places.is_challenged(PLACED, at(second))
-        };
-
-        assert!(is_challenged(13, 24, 4));
-        assert!(!is_challenged(12, 60, 0), "only a quarter has passed");
-        assert!(!is_challenged(13, 23, 4), "the other has no time to spare");
-        assert!(!is_challenged(13, 24, 5), "a wait ran out recently");
     }
 
     #[test]

@@ -207,24 +207,6 @@ LOADS = (
         stated_limit=4,
     ),
     Load(
-        "short waits beside 12 long queues",
-        (Workers(12, (0.05,), wait=None), Workers(2, (0.05,), wait=10, prefix="ledger")),
-        (Rivals("job", names=12, sessions=6, turn=1), replace(STEADY_LEDGER, names=2, turn=1)),
-    ),
-    Load(
-        "short waits beside 6 busy locks",
-        (Workers(6, (0.05,), wait=None), Workers(2, (0.05,), wait=3, prefix="ledger", delay=3)),
-        (Rivals("job", names=6, sessions=2, turn=1), replace(STEADY_LEDGER, names=2, turn=1)),
-        stated_limit=8,
-    ),
-    Load(
-        "short waits for turns of 4.5 s",
-        (Workers(3, (0.05,), wait=None), ledger(wait=15, delay=3)),
-        (Rivals("job", names=3, sessions=3, turn=2), replace(STEADY_LEDGER, turn=4.5)),
-        stated_limit=4,
-        duration=40,
-    ),
-    Load(
         "8 names in turns of 2 s, 4 of 0.1 s",
         (Workers(8, (0.05,), wait=20), Workers(4, (0.5,), wait=20, prefix="fast")),
         (Rivals("job", names=8, sessions=2, turn=2), Rivals("fast", names=4, sessions=2, turn=0.1)),
