@@ -101,6 +101,11 @@ RETRIES = Load(
     partitions=16,
     duration=30,
 )
+SHORT_WAITS = Load(
+    "short waits beside 6 busy locks",
+    (Workers(6, (0.05,), wait=None), Workers(2, (0.05,), wait=3, prefix="ledger", delay=3)),
+    (Rivals("job", names=6, sessions=2, turn=1), replace(STEADY_LEDGER, names=2, turn=1)),
+)
 
 LOADS = (
     # More jobs than connections.
@@ -206,6 +211,10 @@ LOADS = (
         (Rivals("job", names=3, sessions=20, turn=0.5), replace(STEADY_LEDGER, turn=2.9)),
         stated_limit=4,
     ),
+    SHORT_WAITS,
+    # With four places, the short waits can run out. 0.1.4 served them by letting any newer wait
+    # displace an older one, which starves the waits of TURNS and RETRIES.
+    replace(SHORT_WAITS, name=f"{SHORT_WAITS.name}, limit of 8", stated_limit=8, loses_to="0.1.4"),
     Load(
         "8 names in turns of 2 s, 4 of 0.1 s",
         (Workers(8, (0.05,), wait=20), Workers(4, (0.5,), wait=20, prefix="fast")),
