@@ -26,10 +26,9 @@ REPORTS = {
     "python": TREE / "target/pytest.xml",
 }
 REASONS = ("wording", "private detail", "corrected result", "new feature")
-# The tests, their runner, and what they read. Everything else is the product.
-RELEASED = re.compile(
-    r"((crates/\w+/)?tests|docker|docs|examples|\.ci|\.config)/.*|check|[^/]*\.md"
-)
+# The tests, their runner, and what they read. Everything else is today's, including nextest's
+# schedule: which tests can share the cores depends on what the product costs.
+RELEASED = re.compile(r"((crates/\w+/)?tests|docker|docs|examples|\.ci)/.*|check|[^/]*\.md")
 # How nextest and pytest say that they stopped early. Their reports then lack the other tests.
 ABORTED = re.compile(r" +Summary \[.*\] \d+/\d+ |!!!+ |INTERNALERROR")
 
