@@ -4,7 +4,7 @@ use super::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job::*, Kind::*, Link, Plan, Procedure::*,
     Replicated, Step, Threads, Trigger, Usage::*,
 };
-use super::regressions::{client, passes, plan};
+use super::regressions::{client, passes, passing_histories, plan};
 use crate::config::Topology;
 use crate::lock::Restarts::*;
 
@@ -623,17 +623,17 @@ fn a_wait_behind_a_dead_client_names_the_queue() {
         aligned: true,
         ..client(Permit(20), 100, 1500)
     };
-    passes(&Plan {
+    let histories = passing_histories(&Plan {
         seed: 416302682,
         floors: true,
         period: 3600000,
         duration: 4400,
         triggers: vec![
             Trigger {
-                step: Step::Extend,
+                step: Step::Delete,
                 client: None,
                 from: 1031,
-                skip: 2,
+                skip: 0,
                 faults: vec![Fault(Death(0), 1, FOREVER)],
             },
             Trigger {
@@ -649,6 +649,10 @@ fn a_wait_behind_a_dead_client_names_the_queue() {
             vec![Fault(Delay(Link(None, None), 10), 0, FOREVER)],
         )
     });
+
+    let calls = histories.iter().flat_map(|history| &history.calls);
+    let mut errors = calls.filter_map(|call| call.error.as_ref());
+    assert!(errors.any(|error| error.is_held() && error.denied() == 0));
 }
 
 /// Each try waits for two silent masters, so its keys are in the way of every extension.

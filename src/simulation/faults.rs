@@ -42,6 +42,10 @@ impl Faults {
         lock(&self.all)
     }
 
+    pub(super) fn unfired_triggers(&self) -> Vec<Trigger> {
+        lock(&self.triggers).clone()
+    }
+
     pub(super) fn is_active(&self, kind: Kind) -> bool {
         self.all()
             .iter()

@@ -1,6 +1,7 @@
 //! Shrunk plans of faults that the search has found. Each runs under several seeds.
 
 use super::checks::HEALTHY_GAP;
+use super::history::History;
 use super::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job, Job::*, Kind::*, Link, Millis, Plan,
     Procedure::*, Threads, Usage::*,
@@ -9,6 +10,11 @@ use super::world;
 use crate::lock::Restarts::*;
 
 pub(super) fn passes(plan: &Plan) {
+    passing_histories(plan);
+}
+
+pub(super) fn passing_histories(plan: &Plan) -> Vec<History> {
+    let mut histories = Vec::new();
     for seed in plan.seed..plan.seed + 2 {
         let report = world::run(
             &Plan {
@@ -22,9 +28,14 @@ pub(super) fn passes(plan: &Plan) {
             "seed {seed}: {:?}",
             report.violations
         );
+
+        // A change of timing can make a plan miss its fault, and it would then pass for no reason.
+        assert_eq!(report.unfired_triggers, [], "seed {seed}: never fired");
         assert!(!report.history.holds.is_empty());
         assert_eq!(report.history.procedure_done, plan.procedure.is_some());
+        histories.push(report.history);
     }
+    histories
 }
 
 pub(super) fn plan(clients: Vec<Client>, faults: Vec<Fault>) -> Plan {

@@ -5,7 +5,7 @@ use super::faults::{Faults, Rejecting};
 use super::group::{Group, TAG};
 use super::history::{History, Outage};
 use super::network::{KEEPALIVE_TIMEOUT, Network, Path, Segment};
-use super::plan::{Data, Fault, Kind, Millis, Plan, Procedure, Step, TTL, Threads};
+use super::plan::{Data, Fault, Kind, Millis, Plan, Procedure, Step, TTL, Threads, Trigger};
 use super::time::{now, sleep, sleep_until, span, together, unless};
 use super::{operator, workload};
 use crate::config::Topology;
@@ -70,6 +70,7 @@ pub(super) struct Report {
     pub(super) violations: Vec<Violation>,
     pub(super) history: History,
     pub(super) traffic: Vec<Segment>,
+    pub(super) unfired_triggers: Vec<Trigger>,
 }
 
 pub(super) fn run(plan: &Plan, keep_traffic: bool) -> Report {
@@ -102,6 +103,7 @@ pub(super) fn run_beside(
         violations,
         history,
         traffic: if keep_traffic { traffic } else { Vec::new() },
+        unfired_triggers: world.faults.unfired_triggers(),
     }
 }
 
