@@ -1,5 +1,5 @@
-//! How closely the promised deadlines are kept in real time: a loss after a pause, and the end of a
-//! PostgreSQL wait.
+//! How closely the promised deadlines are kept in real time: a loss after a pause, the end of a
+//! PostgreSQL wait, and the answers to a crowd.
 //!
 //! Tests on real servers allow seconds for these, because they must pass on a busy host. Here each
 //! median is compared with its promise. `--check` exits with 1 if a limit is missed.
@@ -86,6 +86,25 @@ async fn length_of_wait(server: &Postgres, falls_silent: bool) -> Duration {
     Duration::from_secs_f64(median(&lengths))
 }
 
+/// How many of 1,000 requests for a held lock are not told so within a wait of one second.
+async fn uninformed_in_crowd(urls: &str) -> f64 {
+    let holders = any::Locks::connect(urls.split(',')).await.unwrap();
+    let waiters = any::Locks::connect(urls.split(',')).await.unwrap();
+    let _guard = holders.lock("crowded").acquire().await.unwrap();
+
+    let lock = |seconds| waiters.lock("crowded").wait(Duration::from_secs(seconds));
+    let kinds = [lock(1), lock(1).shared(), lock(0)];
+    let crowd = kinds
+        .into_iter()
+        .cycle()
+        .take(1_000)
+        .map(any::Lock::acquire);
+    let results = tokio::task::JoinSet::from_iter(crowd).join_all().await;
+
+    let errors = results.into_iter().map(Result::unwrap_err);
+    errors.map(|error| f64::from(!error.is_held())).sum()
+}
+
 fn main() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     if let Ok(urls) = std::env::var(HOLDER) {
@@ -101,6 +120,11 @@ fn main() -> ExitCode {
     let masters = fleet.urls().join(",");
     report.at_most("three masters", loss_after_pause(&masters), 1.0);
     report.at_most("PostgreSQL", loss_after_pause(&server.url()), 1.0);
+
+    println!("members of a crowd that heard of no holder within a second");
+    for (what, urls) in [("three masters", masters), ("PostgreSQL", server.url())] {
+        report.at_most(what, runtime.block_on(uninformed_in_crowd(&urls)), 0.0);
+    }
 
     println!("a PostgreSQL wait of {WAIT:?}");
     let length = runtime.block_on(length_of_wait(&server, false));

@@ -2,8 +2,8 @@
 
 use super::backend::{Backend, ms};
 use crate::fixture::{GENEROUS, within};
-use quorumlock::Error;
 use quorumlock::any::{Guard, Lock};
+use quorumlock::{Answer, Error, FaultKind, MasterAnswer};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -59,12 +59,38 @@ pub(crate) async fn acquires_free_locks_with_short_waits(backend: &Backend) {
     within(GENEROUS, "short waits", acquire).await;
 }
 
-async fn errors_of_a_crowd(lock: Lock) -> impl Iterator<Item = Error> {
-    let waiting = lock.clone().wait(ms(1_000));
-    let kinds = [waiting.clone(), waiting.shared(), lock.wait(ms(0))];
-    let crowd = kinds.into_iter().cycle().take(1_000).map(Lock::acquire);
-    let results = within(GENEROUS, "a crowd", JoinSet::from_iter(crowd).join_all()).await;
-    results.into_iter().map(Result::unwrap_err)
+/// The errors of a crowd whose wait was long enough for each member to hear an answer.
+///
+/// How long that is depends on the host's CPU time, so the wait grows until it suffices. The
+/// benchmark `deadlines` checks that a second does on an idle host.
+async fn errors_of_a_crowd(lock: Lock) -> Vec<Error> {
+    let mut judged = Vec::new();
+    let mut wait = ms(1_000);
+    loop {
+        let waiting = lock.clone().wait(wait);
+        let kinds = [waiting.clone(), waiting.shared(), lock.clone().wait(ms(0))];
+        let crowd = kinds.into_iter().cycle().take(1_000).map(Lock::acquire);
+        let results = JoinSet::from_iter(crowd).join_all().await;
+
+        // Only a wait that ended before its answer is excused. Every other error is judged.
+        let errors = results.into_iter().map(Result::unwrap_err);
+        let (unanswered, answered): (Vec<_>, Vec<_>) = errors.partition(ended_before_an_answer);
+        judged.extend(answered);
+        if unanswered.is_empty() {
+            return judged;
+        }
+
+        assert!(wait < GENEROUS, "{}", unanswered[0]);
+        wait *= 4;
+    }
+}
+
+fn ended_before_an_answer(error: &Error) -> bool {
+    let is_silent = |master: &MasterAnswer| match master.answer() {
+        Answer::Failed(fault) => fault.kind() == FaultKind::Timeout,
+        answer => matches!(answer, Answer::Unanswered),
+    };
+    error.is_wait_timeout() && !error.is_held() && error.masters().iter().all(is_silent)
 }
 
 pub(crate) async fn tells_a_crowd_that_the_lock_is_held(backend: &Backend) {
@@ -167,7 +193,8 @@ pub(crate) async fn tells_all_waiters_of_an_outage(backend: &Backend) {
     last.await.unwrap().unwrap_err();
     backend.kill();
     let earlier = behind.await.unwrap().unwrap_err();
-    for error in errors_of_a_crowd(one.lock("down")).await.chain([earlier]) {
+    let errors = errors_of_a_crowd(one.lock("down")).await;
+    for error in errors.into_iter().chain([earlier]) {
         assert!(error.is_unreachable() && !error.is_held(), "{error}");
     }
 }
