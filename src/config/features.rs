@@ -28,7 +28,7 @@ pub(crate) fn crypto_provider() -> Result<Arc<CryptoProvider>, &'static str> {
     clippy::allow_attributes,
     reason = "which lints apply depends on rustls's features"
 )]
-#[allow(dead_code, unused_imports, clippy::useless_conversion)]
+#[allow(dead_code, deprecated, unused_imports, clippy::useless_conversion)]
 fn built_in_providers() -> [Option<CryptoProvider>; 2] {
     mod absent {
         pub(super) fn default_provider() -> Option<super::CryptoProvider> {

@@ -11,7 +11,7 @@ use std::fmt;
 #[derive(Clone, Default)]
 #[must_use]
 pub struct Tls {
-    authorities: Option<Vec<u8>>,
+    pub(crate) authorities: Option<Vec<u8>>,
     pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 

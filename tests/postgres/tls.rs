@@ -9,6 +9,10 @@ use tokio::time::timeout;
 
 /// A self-signed certificate for `localhost` and its key, as PEM.
 fn certificate(adjust: impl FnOnce(&mut CertificateParams)) -> (String, String) {
+    #[expect(
+        deprecated,
+        reason = "ring builds for every target with only a C compiler"
+    )]
     drop(rustls::crypto::ring::default_provider().install_default());
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();

@@ -6,10 +6,12 @@
 #![cfg(feature = "tls")]
 
 mod keys;
+#[expect(deprecated, reason = "the tests use ring, as the command does")]
 mod manual;
 
 use crate::config::handshake::refusal;
 use crate::fixture::GENEROUS;
+use crate::support::passed_in_subprocess_with;
 use quorumlock::config::Tls;
 use quorumlock::{FaultKind, MasterAddress, Redlock, Released, redis};
 use quorumlock_masters::{Server, TlsFiles};
@@ -32,6 +34,34 @@ fn certificates(folder: &std::path::Path) -> (TlsFiles, Vec<u8>) {
 fn localhost(server: &Server) -> String {
     let url = server.tls_url().expect("the server has a TLS port");
     url.replace("127.0.0.1", "localhost")
+}
+
+#[tokio::test]
+async fn a_replaced_system_authority_is_read_again() {
+    let store = tempfile::tempdir().unwrap();
+    let file = store.path().join("authorities.pem");
+    if passed_in_subprocess_with(&[("SSL_CERT_FILE", &file), ("SSL_CERT_DIR", store.path())]) {
+        return;
+    }
+
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [first, second] = folders.each_ref().map(|folder| {
+        let (files, root) = certificates(folder.path());
+        (Server::builder().tls(files).start().unwrap(), root)
+    });
+    let try_lock = async |server| {
+        let builder = Redlock::builder().masters([localhost(server)]);
+        let redlock = builder.connect_timeout(GENEROUS).build().unwrap();
+        redlock.lock("a").try_acquire().await
+    };
+
+    for ((trusted, root), (untrusted, _)) in [(&first, &second), (&second, &first)] {
+        std::fs::write(std::env::var_os("SSL_CERT_FILE").unwrap(), root).unwrap();
+
+        let error = try_lock(untrusted).await.unwrap_err();
+        assert!(error.to_string().contains("unknown authority"), "{error}");
+        try_lock(trusted).await.unwrap().release().await.unwrap();
+    }
 }
 
 #[tokio::test]

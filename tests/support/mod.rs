@@ -18,6 +18,11 @@ pub(crate) const fn secs(seconds: u64) -> Duration {
 ///
 /// Returns `true` in the parent once the child has passed, and `false` in the child.
 pub(crate) fn passed_in_subprocess() -> bool {
+    passed_in_subprocess_with(&[])
+}
+
+/// The same, with further environment variables for the child.
+pub(crate) fn passed_in_subprocess_with(variables: &[(&str, &std::path::Path)]) -> bool {
     const CHILD: &str = "QUORUMLOCK_TEST_CHILD";
     if std::env::var_os(CHILD).is_some() {
         return false;
@@ -30,6 +35,7 @@ pub(crate) fn passed_in_subprocess() -> bool {
             "--nocapture",
         ])
         .env(CHILD, "1")
+        .envs(variables.iter().copied())
         .output()
         .unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout);

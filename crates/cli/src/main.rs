@@ -65,6 +65,10 @@ fn main() -> ExitCode {
 fn dispatch(cli: Cli) -> Exit {
     // This is the only call, so it cannot fail.
     #[cfg(feature = "tls")]
+    #[expect(
+        deprecated,
+        reason = "ring builds for every target with only a C compiler"
+    )]
     drop(rustls::crypto::ring::default_provider().install_default());
     let json = cli.globals.json || settings::json_requested();
     // For `run`, standard output is reserved for COMMAND even if it never starts.

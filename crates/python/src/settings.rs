@@ -37,6 +37,10 @@ impl Settings {
 
     pub(crate) async fn connect(self) -> Result<(Locks, Option<Box<InMemory>>), Error> {
         // Fails only if an earlier call has installed it.
+        #[expect(
+            deprecated,
+            reason = "ring builds for every target with only a C compiler"
+        )]
         drop(rustls::crypto::ring::default_provider().install_default());
         Ok(match (self.in_memory, &*self.urls) {
             (Some(count), _) => {

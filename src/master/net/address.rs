@@ -68,7 +68,10 @@ impl MasterAddress {
                         pins.identity = Some(identity.clone());
                     }
                 }
-                Ok(info) => server.info = info,
+                Ok(info) => {
+                    server.info = info;
+                    server.has_authorities = tls.authorities.is_some();
+                }
                 Err(error) => self.endpoint = Err(error.to_string()),
             }
         }

@@ -45,6 +45,8 @@ pub(crate) struct Server {
     /// Replaces the certificates in `info`.
     #[cfg(feature = "tls")]
     pub(super) pins: Option<Pins>,
+    /// `info` is known to have authorities of its own, so the system's do not matter.
+    pub(super) has_authorities: bool,
     credentials: Option<Arc<CredentialsCache>>,
     /// Replaces the URL's login for Sentinels.
     sentinel_login: Option<Box<Credentials>>,
@@ -67,6 +69,7 @@ impl Endpoint {
             info,
             #[cfg(feature = "tls")]
             pins: None,
+            has_authorities: false,
             credentials: None,
             sentinel_login: None,
             announcer: None,
@@ -234,7 +237,7 @@ impl Endpoint {
                 }
                 let client = Client::open(server.info.clone())?;
                 if matches!(server.info.addr(), ConnectionAddr::TcpTls { .. }) {
-                    dial_off_thread(client, config.clone()).await
+                    dial_off_thread(client, config.clone(), server.has_authorities).await
                 } else {
                     client
                         .get_multiplexed_async_connection_with_config(config)
@@ -351,16 +354,22 @@ fn sentinel_login_hint(password: Option<&str>) -> &'static str {
     }
 }
 
-/// Connects on the blocking pool. redis-rs reads the system's certificate store at every TLS connect,
-/// so retrying a dead master would otherwise keep stalling the thread that serves the live ones.
+/// Connects on the blocking pool. A TLS connect may read the system's certificate store, so
+/// retrying a dead master would otherwise keep stalling the thread that serves the live ones.
 async fn dial_off_thread(
     client: Client,
     config: AsyncConnectionConfig,
+    has_authorities: bool,
 ) -> RedisResult<MultiplexedConnection> {
     // The caller has a timeout. A timer here would panic if the runtime shut down meanwhile.
     let config = config.set_connection_timeout(None);
     let (mut sender, receiver) = tokio::sync::oneshot::channel();
     let dial = async move {
+        if !has_authorities {
+            #[cfg(feature = "tls")]
+            super::system_roots::refresh();
+        }
+
         tokio::select! {
             () = sender.closed() => {}
             opened = client.get_multiplexed_async_connection_with_config(&config) => {

@@ -8,4 +8,6 @@ pub(super) mod open;
 pub(super) mod pinned;
 pub(super) mod secret;
 pub(super) mod subscriber;
+#[cfg(feature = "tls")]
+mod system_roots;
 pub(super) mod transport;
