@@ -32,6 +32,13 @@ class Files(NamedTuple):
     fixtures: Path
 
 
+class Event(NamedTuple):
+    """Values of a case's `event` and `affected`."""
+
+    kind: str
+    affected: str
+
+
 class Server:
     def __init__(self, stack: contextlib.ExitStack, options: list[str], has_tls: bool) -> None:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -180,22 +187,26 @@ class Deployment:
         """Returns the name that a client with this case's prefix gives to a resource."""
         return resource if self._case["prefix"] == "set" else NAMESPACE + resource
 
+    def compat_name(self, resource: str) -> str:
+        """The same for `compat`, which knows the prefix only if it is given a `Redlock`."""
+        return self.name(resource) if self._case["masters"] == "three" else NAMESPACE + resource
+
     def counters_agree(self, resource: str) -> bool:
         key = f"quorumlock:fence:{NAMESPACE}{resource}"
         return len({master.admin.get(key) for master in self.masters}) == 1
 
     @contextlib.contextmanager
-    def event(self) -> Iterator[None]:
-        """Lets the case's event happen. An absence lasts for the block."""
+    def event(self, event: Event) -> Iterator[None]:
+        """Lets an event happen. An absence lasts for the block."""
         affected = self.masters[:1]
-        if self._case["affected"] == "all":
+        if event.affected == "all":
             affected = self.masters + self._replicas
 
         with contextlib.ExitStack() as absences:
-            match self._case["event"]:
-                case "restart" | "empty-restart" as event:
+            match event.kind:
+                case "restart" | "empty-restart":
                     for server in affected:
-                        server.stop(keeps_data=event == "restart")
+                        server.stop(keeps_data=event.kind == "restart")
                     for server in affected:
                         server.start()
                 case "flush":

@@ -1,6 +1,6 @@
 """The Python program of a story. It runs with the package of the version under test.
 
-Its argument holds its settings. Each line of its input asks for one lock, and it answers with a
+Its argument holds its settings. Each line of its input calls one method, and it answers with a
 line that says what happened. All three are JSON.
 """
 
@@ -8,6 +8,7 @@ import functools
 import json
 import logging
 import sys
+from collections.abc import Callable
 from typing import Any
 
 import redis
@@ -36,6 +37,8 @@ class Service:
 
     def __init__(self, settings: dict[str, Any]) -> None:
         self._settings = settings
+        # For each lock that is kept, a function that says whether it is still held.
+        self._kept: dict[str, Callable[[], bool]] = {}
 
     @functools.cached_property
     def _redlock(self) -> quorumlock.Redlock:
@@ -61,11 +64,7 @@ class Service:
 
     def compat_lock(self, name: str, wait: float, has_timeout: bool) -> dict[str, object]:
         is_plain = self._settings["masters"] == "one"
-        client = self._redlock if self._settings["masters"] == "three" else self._redis
-        timeout = self._settings["ttl"] if has_timeout else None
-        new_lock = functools.partial(
-            compat.Lock, client, name, timeout, replicas=self._settings["replicas"]
-        )
+        new_lock = functools.partial(self._new_compat_lock, name, has_timeout)
 
         lock = new_lock()
         if not lock.acquire(blocking=wait > 0, blocking_timeout=wait or None):
@@ -76,6 +75,27 @@ class Service:
         finally:
             lock.release()
         return {"result": f"granted{' without expiry' if never_expires else ''}, rival {rival}"}
+
+    def keep(self, name: str, wait: float, kind: str) -> dict[str, object]:
+        """Takes a lock, and never releases it."""
+        if kind == "python lock":
+            held = self._redlock.lock(name, ttl=self._settings["ttl"], wait=wait).acquire()
+            self._kept[name] = lambda: held.is_held
+            return {"result": "granted"}
+
+        lock = self._new_compat_lock(name, has_timeout=kind == "compat with a timeout")
+        if not lock.acquire(blocking=wait > 0, blocking_timeout=wait or None):
+            return {"result": "not granted", "is_refusal": True}
+        self._kept[name] = lock.owned
+        return {"result": "granted"}
+
+    def check(self, name: str) -> dict[str, object]:
+        return {"result": "held" if self._kept[name]() else "lost"}
+
+    def _new_compat_lock(self, name: str, has_timeout: bool) -> compat.Lock:
+        client = self._redlock if self._settings["masters"] == "three" else self._redis
+        timeout = self._settings["ttl"] if has_timeout else None
+        return compat.Lock(client, name, timeout, replicas=self._settings["replicas"])
 
 
 def main() -> None:

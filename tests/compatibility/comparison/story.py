@@ -1,5 +1,8 @@
 """The one story that every case runs: all programs, an event, the operator, and all programs again.
 
+It ends with locks that are held through events. They come last, since a holder's process would
+notice the first event before the program that the case chooses.
+
 Invariant: no observation depends on how fast the host is. Before each part, the story lets every
 quarantine that has already begun run out. A program then tries once, and waits only if it is
 refused, so a stall shows as a refusal.
@@ -15,7 +18,8 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from .cases import Case
-from .deployment import NAMESPACE, REPLICAS, Deployment, Files
+from .deployment import REPLICAS, Deployment, Event, Files
+from .holding import Holding
 from .programs import Command, Outcome, Service
 from .versions import Version
 
@@ -50,6 +54,8 @@ RUNS = [
 FURTHER_LOCKS = 3
 # A token above this does not fit a 32-bit column.
 LARGE_TOKEN = 2**31
+# Only a quarantine protects a holder from this, so every set-up meets it.
+TOTAL_LOSS = Event("empty-restart", "all")
 
 # Takes the time that it may wait, in seconds.
 Program = Callable[[int], Outcome]
@@ -76,6 +82,7 @@ class _Story:
         self.observations: dict[str, Observation] = {}
         self._stack = stack
         self._case = case
+        self._event = Event(case["event"], case["affected"])
         self._version = version
         self._deployment = deployment
 
@@ -100,6 +107,8 @@ class _Story:
 
         self._let_quarantines_end()
         self._run_all_programs("after")
+
+        self._hold_through_events()
 
     def _let_quarantines_end(self) -> None:
         time.sleep(QUARANTINE_IS_OVER)
@@ -142,9 +151,7 @@ class _Story:
 
         def compat_lock(wait: int, has_timeout: bool) -> Outcome:
             # An ACL can forbid the release, and the key that remains must not affect later locks.
-            resource = f"compat-{next(self._lock_numbers)}"
-            has_own_client = self._case["masters"] == "three"
-            name = self._deployment.name(resource) if has_own_client else NAMESPACE + resource
+            name = self._deployment.compat_name(f"compat-{next(self._lock_numbers)}")
             return self._service.call("compat_lock", name=name, wait=wait, has_timeout=has_timeout)
 
         return {
@@ -167,7 +174,7 @@ class _Story:
             self._service.close()
 
         began = time.monotonic()
-        with self._deployment.event():
+        with self._deployment.event(self._event):
             if self._case["event"] == "absence":
                 # Twice, so that the absent master's counter is still behind after one more grant.
                 for step in ("absence: run fenced", "absence: run fenced, again"):
@@ -181,6 +188,12 @@ class _Story:
                 self._record(f"recovery: {name}", self._retry(program))
         else:
             self._service = self._start_service()
+
+    def _hold_through_events(self) -> None:
+        holding = Holding(self._deployment, self._start_service(), self._service, MAX_TTL, WAIT)
+        for event in dict.fromkeys([self._event, TOTAL_LOSS]):
+            for step, outcome in holding.through(event).items():
+                self._record(f"held through {event.kind} of {event.affected}: {step}", outcome)
 
     def _retry(self, program: Program) -> Outcome:
         """A client may fail on the connection that the event has closed, however long it waits."""
