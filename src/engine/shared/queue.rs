@@ -4,6 +4,9 @@
 //! behind it that can hold the lock too may each make one attempt out of turn. A new reader
 //! *bypasses* the queue with its first attempt, if that overtakes nobody.
 //!
+//! A handle takes one turn on the masters for all its tasks that wait for a semaphore. If ten of them
+//! wait and six permits are free, that turn gives it all six, in three round trips.
+//!
 //! A waiter *blocks* a key if later waiters for that key must wait for it. A waiter for several
 //! keys is *parked* while an earlier waiter blocks any of them. Once it is its turn, it blocks only
 //! the keys that it is asking or waiting for. Otherwise it could keep a free key from the very task

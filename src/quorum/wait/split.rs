@@ -2,6 +2,10 @@
 //!
 //! Denials alone prove no holder: three clients that each won one of three masters are each denied
 //! by a quorum. Only the tokens on the masters show whether anyone won.
+//!
+//! A master that fails or times out may have any token, so it counts in favour of a holder. Suppose
+//! that two of five masters have token X, and two have Y. If the fifth is free, the vote is split.
+//! If it does not answer, X or Y may have three, and the lock counts as held.
 
 use crate::quorum::{Fanout, Retry, quorum_of};
 use std::time::Duration;
