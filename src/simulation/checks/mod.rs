@@ -1,6 +1,16 @@
 //! The properties that every history (one simulated run) must have.
 //!
 //! An exemption from a check is a weakness of the product, so each states its reason.
+//!
+//! A clock that jumps ahead and a forced release break the assumptions of `docs/guarantees.md`, so two
+//! checks relax for one TTL. Suppose that master C's clock jumps, and its keys expire. A rival whose
+//! quorum includes C may then hold a lock beside a holder that relied on C, and a period may run again.
+//! Their fencing tokens must still differ and follow the order of the calls, and an at-most-once job
+//! still runs once. Tokens that have jumped need not grow once clocks differ by the maximum TTL.
+//!
+//! A quorum is *healthy* if its masters answer in time and are out of quarantine. Two cases need more:
+//! - For a fenced lock, they must have intact counters, unless all masters are up.
+//! - While the maximum TTL is being changed, or clients disagree on it, one of them must not have restarted.
 
 mod cleanup;
 mod fences;

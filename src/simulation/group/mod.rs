@@ -3,6 +3,13 @@
 //! Replication is asynchronous, and a promotion stops nobody: the old primary serves until it is
 //! demoted. `server.rs` has the nodes' replies, `replication.rs` their links, and `faults.rs`
 //! the failovers and migrations.
+//!
+//! Clients find the group through a fixed address, Sentinels or a Cluster. Replicas lag, any of them
+//! is promoted, Sentinels name the wrong node, and the locks' Cluster slot or another one migrates. A
+//! former primary is promoted again before its demotion, the whole group restarts empty, another
+//! Cluster takes over an address, a node runs out of memory, all Sentinels stop, or the operator admits
+//! the group after its first use. Replicas return from snapshots or through each other, reconnect and
+//! fail to synchronize, and backups run. Some groups forbid `CLIENT LIST`.
 
 mod faults;
 mod replication;
