@@ -5,12 +5,23 @@
 //! announces the end of a refusal such as `OOM`, so a pass extends one lock at a time, with pauses,
 //! until the master answers for one of them.
 //!
+//! Suppose that A, of the masters A, B and C, is cut off until a holder's key there expires. When A
+//! answers again, the watchdog extends one lock that A may lack. Once A has taken that key, the other
+//! locks follow, and B may then fail. While A refuses, or answers only after the timeout, the watchdog
+//! tries another lock after each [`pause`]. Each of these extensions goes to all masters, so a client
+//! with one lock of the default TTL then sends ten times as many. A full master still answers for the
+//! keys that it has. So the others follow only if it takes a key, or needs nothing for the lock that
+//! was tried.
+//!
 //! Invariants:
 //! 1. A pass extends each lock at most once.
 //! 2. The next pass waits [`COST_PER_LOCK`] for each of those extensions, however often the master
 //!    returns, but not for more locks than are held by then. It is postponed, and never dropped.
 //! 3. Only a master that has not answered, or that reconnects, waits for the [`pause`] after an early
 //!    extension. So the locks that it has refused follow as soon as it takes one.
+//!
+//! So with 100,000 locks, a master that returns twice within 100 s gets its keys from the regular
+//! extensions the second time.
 
 use super::Moment;
 use std::collections::VecDeque;

@@ -4,6 +4,9 @@
 //! when it stays silent while a new one completes its handshake. That race distinguishes a dead path
 //! from a slow server, which would answer the old socket first. Every connect resolves the name, or
 //! finds the primary of a group, anew.
+//!
+//! A replaced socket usually stays silent, so neither `close` nor dropping the handle waits for it.
+//! The thread does, for a few seconds after the last handle.
 
 use super::Engine;
 use super::admission::AdmissionDriver;

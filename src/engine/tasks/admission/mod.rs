@@ -1,4 +1,5 @@
 //! Drives the [`Admission`] state machine, which quarantines restarted masters (R25).
+//! `README.md` in this folder follows one restart through the code.
 //!
 //! A master's *admission* is the text `run_id since` from its *member* marker. It changes whenever
 //! the master may have lost data, so other records use it to name the data that they are about.
