@@ -1,6 +1,12 @@
 //! Counts the locks of each task, so that a request can tell how deeply it is nested.
 //!
 //! That decides only who gets a connection first, never who gets a lock.
+//!
+//! Nesting is not seen if the inner lock is requested by another task or thread, or by a task that has
+//! other requests in progress. A lock counts for the task that requested it, even after it was handed
+//! on. So a task that takes locks for others passes the queue. In Python, each call in a
+//! `ThreadPoolExecutor` counts as a thread of its own, and a function under `run_in_thread` as the task
+//! that started it.
 
 use super::locked;
 use crate::sys::process;

@@ -39,6 +39,14 @@
 //! every such pooler is detected. [`barriers`] makes a repeated or stale write harmless, with either
 //! kind of lock.
 
+// Three terms of this module name different things:
+// - A *slot* is the right to one session under the handle's connection limit (`limit.rs`). It is
+//   unrelated to the slot of a semaphore on Redis.
+// - A *place* is the right to wait for a lock on the server (`places.rs`). A handle has half as many
+//   places as slots. A waiter with a place needs a slot too, and one without a place polls.
+// - A *turn* is the head of one of the handle's own queues for a lock (`queue.rs`). Only the request
+//   that has the turn asks the server, and those behind it may share its answer.
+
 mod acquire;
 pub mod barriers;
 mod callers;

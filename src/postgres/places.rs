@@ -5,6 +5,16 @@
 //! stands still or the places do. That needs evidence, because leaving costs a connection and the
 //! position in the server's queue: waits that kept displacing each other would never reach its front.
 //!
+//! So when no place is free, waiters watch their locks in `pg_locks`. One that has waited for about a
+//! second gives its place to a newer wait in three cases:
+//! 1. Its own lock has not moved for [`STANDSTILL`]. Without access to `pg_locks`, this time counts from
+//!    the start of its wait.
+//! 2. The other's lock has changed hands twice while its own has not moved.
+//! 3. No waiter of the handle has got a place for that long, as when they are all far back in long queues.
+//!
+//! `Wait::is_held_up_by` shortens those times for short waits, and `Wait::deserves_a_try` has the
+//! exceptions for waits that have had a place or follow a timeout.
+//!
 //! Invariant: a handle has one [`Waiter`] for a lock, the head of its local queue.
 
 use super::key::LockId;

@@ -4,6 +4,13 @@
 //! until they are served. If every holder waits for a nested lock, no slot comes free. Two rules end
 //! such a standstill. After a short one, a default limit lends a slot. After a long one, any limit grows.
 //!
+//! The first request under each lock goes to the front of the queue. Later ones do so only while
+//! nested callers occupy more than half of the limit.
+//!
+//! A loan lasts until the queue is empty. Nesting that `callers.rs` cannot see gets one loan as a guess,
+//! for the newest request, if none in the queue is known to be nested. That serves such jobs one at a
+//! time until the limit grows, by one slot for each tick of the pool. The newest requests then go first.
+//!
 //! Invariants:
 //! 1. A loan serves only requests as deep as the one for which it was made. Outer locks would take
 //!    it and stall again.
