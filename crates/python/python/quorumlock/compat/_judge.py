@@ -1,7 +1,8 @@
 """Obtains the library's judgement of the server of a plain redis-py client.
 
 The observer reads the server itself. If it cannot, or finds another, the redis-py client relays
-the reads and writes.
+the reads and writes. A stall of the server within that client's `socket_timeout` is no failure. Nor
+is a short one of the observer alone.
 
 Invariant: no fault outlasts the verdict that it led to, so each is examined again after a minute.
 Only a proxy is remembered, since some of its keys may look as if there were none.

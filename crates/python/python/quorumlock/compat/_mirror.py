@@ -1,5 +1,8 @@
 """Finds the native clients for the servers and the database of a redis-py client.
 
+They have two roles: the *observer* watches for restarts, and the *worker* waits and extends. It
+counts as a failure if either reaches another server or database than the redis-py client does.
+
 Each has a thread and sockets. So for each database only the latest one of a role is kept, and one
 with an earlier password ends with its last lock.
 """
