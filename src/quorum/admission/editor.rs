@@ -3,6 +3,16 @@
 //! A marker alone does not reveal every data loss. [`MarkerEditor`] hides one that the evidence
 //! contradicts, so that [`Admission`](super::Admission) sees an ordinary restart. The driver stores
 //! each result by compare-and-set.
+//!
+//! A quarantine counts from the start of the server's process, unless the uptime does not show when the
+//! data was lost:
+//! - A promotion may have happened long after that start.
+//! - Statistics that show a flush, delete or eviction do not say when that happened.
+//! - If the marker is missing and another master has expiring keys, the address may have led to another
+//!   server until a moment ago, and those keys may be locks that it granted.
+//! - A client that was using the previous process may have been granted locks there after the new
+//!   process had started.
+//! - Strict mode relies on the uptime only if no master has been admitted.
 
 use super::{
     AdmissionConfig, Full, Marker, MarkerState, Order, RestartPolicy, Rules, ServerFacts,

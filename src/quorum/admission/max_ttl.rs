@@ -5,6 +5,17 @@
 //! *unconfirmed* marker ranks lowest: its writer found no confirmed marker while some master was
 //! unreachable, and so could not check its own setting.
 //!
+//! Suppose that T has changed from one minute to two, and master C then restarts:
+//! - If it is empty, a client that still has both values gives it the two minutes that A and B record.
+//!   If they are unreachable, it waits for them.
+//! - If it has loaded an older snapshot with one minute, the client corrects that from A and B, because
+//!   they have not restarted.
+//!
+//! Or suppose that T is 60 s, and A and B restart empty while C is down. A client with a T of 10 s
+//! connects first, and A and B record that. Correct clients now get a configuration error. When C is
+//! back, they copy its 60 s to A and B, and work again. They trust C even if it has loaded an old
+//! snapshot, with a T that was changed since.
+//!
 //! Invariant: once every marker has been changed to a new maximum TTL, no client that accepts both
 //! values writes the old one, provided that it reads the other masters after connecting to the one
 //! that it writes to.

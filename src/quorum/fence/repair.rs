@@ -2,6 +2,10 @@
 //!
 //! As in [`Restoration`](super::Restoration), it begins after the quarantine and needs N − quorum + 1
 //! intact sources.
+//!
+//! A change of the master list needs a repair too. Suppose that the list is A, B, C, and token 7 is
+//! stored on B and C, while A still has 6. D is added, and then C removed. Of A, B and D, only B has 7.
+//! A client that gets its quorum from A and D would be given token 7 again.
 
 use super::super::quorum_of;
 

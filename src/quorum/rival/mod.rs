@@ -8,6 +8,12 @@
 //! [`must_stay`] recorded links acknowledge a new write, the other replicas were never a majority.
 //! Where links cannot be listed, or none were recorded yet, `syncs.rs` decides from a counter.
 //!
+//! Two parts of assumption A7 concern the links. `INFO` must list the replicas oldest first, because
+//! clients rely on that order to tell which links have acknowledged a write. And no handshake may stall
+//! across a promotion. Suppose that a replica connects to a node at 12:00, that node is promoted at
+//! 12:05, and the replica synchronizes only at 12:10. Clients date the quarantine by the link's age, so
+//! it would end too early.
+//!
 //! # Calling order
 //! 1. Read the marker and the records. Then list the links, and then read the offset: `before`.
 //! 2. Write, and `WAIT`. Without a confirmation there is no verdict.
