@@ -2,6 +2,8 @@
 //!
 //! A stall stops clients, relays and servers like a fault that nobody planned. It can delay a delete,
 //! an extension or the next job. It never excuses a violation of safety, and never upholds a claim.
+//!
+//! A host that starves only a server or a client is not noticed.
 
 use crate::claims::{Claim, Judge};
 use crate::history::{Event, EventKind};

@@ -1,5 +1,7 @@
 //! The ingredients of a planned variation, and the order in which their combinations are tried.
 //!
+//! A bare quorum takes a cut link, so the classes for crashes and pauses have none.
+//!
 //! Invariants: any value of one ingredient goes with any value of another, and a class offers only
 //! faults of its own kind. To close a gap in the search, add a value here, never a single case.
 
