@@ -103,8 +103,9 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
 
 /// Parses every block in this language, and runs the pages that need its tool.
 fn check_language(language: &str, tool: &str) {
+    let same_key = Page::read("crates/cli/tests/cli/documents/same_key.md".to_owned());
     let mut pages_run = 0;
-    for page in pages() {
+    for page in pages().into_iter().chain([same_key]) {
         for block in page
             .blocks
             .iter()

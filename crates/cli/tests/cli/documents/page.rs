@@ -59,7 +59,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    fn read(path: String) -> Self {
+    pub(crate) fn read(path: String) -> Self {
         let text = fs::read_to_string(root().join(&path)).unwrap();
         let (mut prose, mut blocks) = (Vec::new(), Vec::new());
         let mut lines = (1..).zip(text.lines());

@@ -1,4 +1,5 @@
-//! The output quoted in `docs/operating.md` matches the commands' output, ignoring numbers.
+//! The output quoted in `docs/operating.md` and `quotations.md` matches the commands' output, ignoring
+//! numbers.
 
 use std::fs;
 use std::path::Path;
@@ -24,6 +25,7 @@ fn what_the_page_quotes_is_what_is_printed() {
     }
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     let page = fs::read_to_string(Path::new(root).join("docs/operating.md")).unwrap();
+    let page = page + include_str!("quotations.md");
     let mut quoted = 0;
     for part in page.split("```sh\n").skip(1) {
         let (block, after) = part.split_once("```").unwrap();
