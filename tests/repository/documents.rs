@@ -22,24 +22,18 @@ fn documented_msrv_and_features_match_the_manifest() {
         .split(',')
         .map(str::trim)
         .collect();
-    let features: BTreeMap<String, String> = section_keys(&manifest, |head| head == "features")
+    let features: BTreeMap<String, bool> = section_keys(&manifest, |head| head == "features")
         .into_iter()
         .filter(|name| name != "default")
-        .map(|name| {
-            (
-                name.clone(),
-                if default_features.contains(name.as_str()) {
-                    "yes"
-                } else {
-                    "no"
-                }
-                .to_owned(),
-            )
-        })
+        .map(|name| (name.clone(), default_features.contains(name.as_str())))
         .collect();
-    let documented: BTreeMap<String, String> = rows_below(&read("docs/library.md"), "## Features")
+    let front_page = read("src/lib.rs").replace("//! ", "");
+    let documented: BTreeMap<String, bool> = rows_below(&front_page, "# Features")
         .into_iter()
-        .filter_map(|row| Some((backticked(&row[0]).first()?.clone(), row.get(1)?.clone())))
+        .filter_map(|row| {
+            let name = backticked(&row[0]).first()?.clone();
+            Some((name, row[0].ends_with("(default)")))
+        })
         .collect();
     assert_eq!(
         documented, features,
