@@ -10,7 +10,8 @@
 //! 1. Its own lock has not moved for [`STANDSTILL`]. Without access to `pg_locks`, this time counts from
 //!    the start of its wait.
 //! 2. The other's lock has changed hands twice while its own has not moved.
-//! 3. No waiter of the handle has got a place for that long, as when they are all far back in long queues.
+//! 3. No waiter of the handle has got a place for that long, as when they are all far back in
+//!    long queues.
 //!
 //! `Wait::is_held_up_by` shortens those times for short waits, and `Wait::deserves_a_try` has the
 //! exceptions for waits that have had a place or follow a timeout.

@@ -4,9 +4,9 @@
 //!
 //! A token's *durability* is how many masters can lose their data without a later token being equal or
 //! smaller. A later quorum must still include one master that has the token, so with N masters it is
-//! `copies + quorum − N − 1`. With five masters, three copies give 0: if one of the three is emptied, it
-//! makes a quorum with the two that never had the token. A copy is a counter that this attempt moved
-//! to the token.
+//! `copies + quorum − N − 1`. With five masters, three copies give 0: if one of the three is
+//! emptied, it makes a quorum with the two that never had the token. A copy is a counter that this
+//! attempt moved to the token.
 //!
 //! Invariants:
 //! 1. `Granted` requires that the lock is still valid and that a quorum stores every token, written

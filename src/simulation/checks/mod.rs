@@ -10,7 +10,8 @@
 //!
 //! A quorum is *healthy* if its masters answer in time and are out of quarantine. Two cases need more:
 //! - For a fenced lock, they must have intact counters, unless all masters are up.
-//! - While the maximum TTL is being changed, or clients disagree on it, one of them must not have restarted.
+//! - While the maximum TTL is being changed, or clients disagree on it, one of them must not have
+//!   restarted.
 
 mod cleanup;
 mod fences;

@@ -6,7 +6,8 @@
 //! Nobody seems to want it if all of these hold:
 //! - Standard input is a terminal, and standard output is no pipe or socket.
 //! - INT is not ignored, as it is for a script's `command &`.
-//! - Every ancestor in this group is waiting for a child when the job starts (`ps -o wchan` shows `do_wait`).
+//! - Every ancestor in this group is waiting for a child when the job starts
+//!   (`ps -o wchan` shows `do_wait`).
 
 use std::io::{IsTerminal, stdin, stdout};
 use std::time::Duration;
