@@ -93,3 +93,18 @@ fn map_fields(text: &str, update: impl Fn(&str) -> String) -> String {
     });
     parts.collect()
 }
+
+/// The statements that recreate a PostgreSQL database.
+#[cfg(feature = "postgres")]
+pub(crate) fn dump_database(url: &str) -> String {
+    let dump = std::process::Command::new("pg_dump")
+        .args(["--inserts", "--no-owner", url])
+        .output()
+        .unwrap();
+    assert!(dump.status.success(), "{dump:?}");
+    let sql = String::from_utf8(dump.stdout).unwrap();
+    let statements = sql
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with(['\\', '-']));
+    statements.collect::<Vec<_>>().join("\n")
+}

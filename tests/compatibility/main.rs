@@ -11,6 +11,7 @@ mod dump;
 #[path = "../support/mod.rs"]
 mod support;
 
+use dump::dump_database;
 use quorumlock::guarded::{self, Proof};
 use quorumlock::postgres::barriers::{self, Once, Refused};
 use quorumlock::postgres::tokio_postgres::{self, Client, NoTls};
@@ -20,7 +21,6 @@ use quorumlock_masters::{Fleet, MARKER, Postgres, Server, Shift};
 use redis::aio::MultiplexedConnection;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::process::Command;
 use std::time::SystemTime;
 use support::{completes, eventually, ms, secs};
 
@@ -198,19 +198,6 @@ async fn record_barriers() -> String {
     let first = barriers::commit_once(transaction, "payment", "100", "receipt").await;
     assert_eq!(first.unwrap(), Once::First);
     dump_database(database.url())
-}
-
-fn dump_database(url: &str) -> String {
-    let dump = Command::new("pg_dump")
-        .args(["--inserts", "--no-owner", url])
-        .output()
-        .unwrap();
-    assert!(dump.status.success(), "{dump:?}");
-    let sql = String::from_utf8(dump.stdout).unwrap();
-    let statements = sql
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with(['\\', '-']));
-    statements.collect::<Vec<_>>().join("\n")
 }
 
 #[tokio::test]

@@ -7,6 +7,8 @@ mod binaries;
 mod dump;
 mod groups;
 mod interface;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod recovery;
 mod stored;
 
@@ -31,6 +33,7 @@ fn commits() -> impl Iterator<Item = &'static str> {
 /// - 4 adds the count of synchronizations, causes, and ACLs for groups.
 /// - 5 adds links, clock floors, repaired periods and forgotten jobs.
 /// - 6 adds no stored record.
+/// - 7 adds PostgreSQL's table of periods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Release(pub(crate) usize);
 
