@@ -267,7 +267,8 @@ impl Lock {
     /// Calls `callback` with the error of each refused attempt, for example to log a long wait.
     ///
     /// It runs in the waiting task and delays the next attempt. It is not called for retries that
-    /// only probed one master, nor while the request is queued behind other waiters of this handle.
+    /// only probed one master, for a split vote that did not wait for a slow master, nor while the
+    /// request is queued behind other waiters of this handle.
     pub fn on_refusal(mut self, callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
         self.on_refusal = Some(OnRefusal::new(callback));
         self

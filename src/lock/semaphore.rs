@@ -84,9 +84,11 @@ impl Acquisition<'_> {
         }
     }
 
-    /// Makes one attempt on each slot that may be free, and returns the last result.
+    /// Makes one attempt on each slot that may be free, and returns the last result. A refusal that
+    /// skipped a slow master takes its place, so that the next attempts wait for that master.
     pub(super) async fn attempt_any_slot(&mut self, slots: &Slots, may_guess: bool) -> Attempted {
         let mut search = self.select_first_slot(slots, may_guess).await?;
+        let mut skipped = None;
         loop {
             let refusal = match self.attempt().await? {
                 Err(refusal) => refusal,
@@ -95,8 +97,14 @@ impl Acquisition<'_> {
                     return Ok(Ok(lock));
                 }
             };
-            if refusal.kind != ErrorKind::Held || !self.select_slot(slots, &mut search).await? {
+            if refusal.kind != ErrorKind::Held {
                 return Ok(Err(refusal));
+            }
+            if !self.select_slot(slots, &mut search).await? {
+                return Ok(Err(skipped.unwrap_or(refusal)));
+            }
+            if refusal.summary.has_skipped_slow() {
+                skipped = Some(refusal);
             }
         }
     }

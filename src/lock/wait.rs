@@ -168,10 +168,12 @@ impl Acquisition<'_> {
         })
     }
 
-    /// Reads the conflicting key on each master that denied. Fails if it is not a lock.
+    /// Reads the [conflicting keys](conflicts_to_read). Fails if they are not locks.
     async fn read_conflicts(&mut self, refusal: &Refusal) -> Result<Vec<KeyState>, Error> {
         let quorum_config = self.core.settings.quorum_config;
-        let states = self.read(refusal.conflicts.clone(), self.timeout()).await?;
+        let states = self
+            .read(conflicts_to_read(refusal), self.timeout())
+            .await?;
 
         let count = |wanted| {
             states
@@ -264,6 +266,13 @@ impl Acquisition<'_> {
             && held().iter().any(conflicts);
         if own { error.by_this_handle() } else { error }
     }
+}
+
+/// The denials whose keys are worth reading, each with its master. A single try reads them all.
+fn conflicts_to_read(refusal: &Refusal) -> Vec<(usize, Key)> {
+    let masters = refusal.summary.masters_to_read();
+    let conflicts = refusal.conflicts.iter().cloned();
+    Vec::from_iter(conflicts.filter(|(master, _)| masters.contains(*master)))
 }
 
 /// The distinct keys that masters denied, sorted.

@@ -47,6 +47,8 @@ mod hold;
 mod input;
 #[cfg(feature = "client")]
 mod kind;
+#[cfg(feature = "client")]
+mod latency;
 mod lease;
 mod loss;
 mod members;
@@ -134,6 +136,8 @@ pub(crate) use fence::jump::{clock_floor, has_clock_gone_back, is_ahead_of_clock
 pub(crate) use input::{bounded_name, bounded_set};
 #[cfg(feature = "client")]
 pub(crate) use kind::{Kind, Options};
+#[cfg(feature = "client")]
+pub(crate) use latency::{Latency, Slowness};
 #[cfg(feature = "calendar")]
 pub(crate) use period::EARLY_START;
 #[cfg(feature = "client")]

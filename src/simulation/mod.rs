@@ -23,6 +23,7 @@ mod regressions;
 mod rivals;
 mod search;
 mod shrink;
+mod sickness;
 mod time;
 mod workload;
 mod world;

@@ -20,6 +20,10 @@ pub(super) const MAX_HOLD: Millis = 1_000;
 pub(super) const MIN_VALIDITY: Millis = 1_500;
 /// The per-master timeout that follows from the TTL.
 pub(super) const TIMEOUT: Millis = TTL / 10;
+/// When a master falls sick. The clients have connected by then.
+pub(super) const SICK_FROM: Millis = 300;
+/// When the clients have seen two of its stalls. One alone may be harmless.
+pub(super) const SICKNESS_NOTICED: Millis = 4_500;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Plan {
@@ -288,12 +292,31 @@ impl Plan {
     pub(super) fn is_steady(&self) -> bool {
         let is_constant =
             |fault: &Fault| matches!(fault, Fault(Kind::Delay(Link(None, _), ..=40), 0, FOREVER));
+        self.has_steady_clients() && self.faults.len() <= 1 && self.faults.iter().all(is_constant)
+    }
+
+    /// Whether nothing disturbs the clients but one master that is [sick](super::draw::sick).
+    pub(super) fn has_one_sick_master(&self) -> bool {
+        let strikes = |fault: &Fault, master| match fault.0 {
+            Kind::Cut(link, _) | Kind::Delay(link, _) => link.1 == Some(master),
+            Kind::Hang(other) => other == master,
+            _ => false,
+        };
+        let is_sick = |master| self.faults.iter().all(|fault| strikes(fault, master));
+
+        self.has_steady_clients()
+            && self
+                .faults
+                .first()
+                .is_some_and(|first| first.1 == SICK_FROM)
+            && (0..self.masters).any(is_sick)
+    }
+
+    fn has_steady_clients(&self) -> bool {
         let persists = |client: &Client| !client.cancels && client.lifetime == FOREVER;
         self.procedure.is_none()
             && self.triggers.is_empty()
             && self.restarts != Restarts::Strict
-            && self.faults.len() <= 1
-            && self.faults.iter().all(is_constant)
             && self.clients.iter().all(persists)
     }
 

@@ -91,6 +91,7 @@ impl Refusal {
                 round_time: Duration::ZERO,
                 probe: None,
                 quorum_at: None,
+                slow: Members::NONE,
             },
             kind: ErrorKind::TooSlow,
             answers: answers(&tally, &[], false),

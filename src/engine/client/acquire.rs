@@ -14,7 +14,7 @@ use crate::engine::shared::{Acquire, AcquireRequest, AttemptResult, Claim, LockS
 use crate::error::ErrorKind;
 use crate::master::commands::parse::Acquired;
 use crate::master::{Fault, FaultKind, Key, Script, raise, spread};
-use crate::quorum::wait::waiter::{Refused, slow_masters};
+use crate::quorum::wait::waiter::Refused;
 use crate::quorum::{
     AcquireOutcome, AcquireRound, Attempt, Extension, Fanout, Fence, FencedRound, Members, Moment,
     Standing, Tally, Transmit, Vote,
@@ -161,7 +161,7 @@ impl Run {
     }
 
     /// Whether the vote is split, and the caller would rather try again than wait for slow masters.
-    fn can_skip_slow_masters(&self, cx: &Context) -> bool {
+    fn can_skip_slow_masters(&self, cx: &Context, now: Moment) -> bool {
         let tally = self.attempt.tally();
         if !self.request.skips_slow
             || self.conflicts.is_empty()
@@ -170,8 +170,7 @@ impl Run {
             return false;
         }
 
-        let responsive = cx.links.matching(Link::is_responsive);
-        let slow = slow_masters(responsive, &cx.links.latencies());
+        let slow = cx.links.slow_voters(now);
         (0..tally.masters()).all(|master| tally.has_voted(master) || slow.contains(master))
     }
 
@@ -446,6 +445,10 @@ impl Run {
             round_time: cx.rtt.probe_timeout(self.requests.timeout),
             probe: cx.links.probe_target(self.claim.keys.first(), now),
             quorum_at: cx.links.quorum_at(now),
+            slow: match self.request.skips_slow {
+                true => cx.links.slow_voters(now),
+                false => Members::NONE,
+            },
         };
         Err(Box::new(Refusal {
             summary,
@@ -579,7 +582,7 @@ impl Operation for Run {
         }
 
         let skipped = || {
-            self.can_skip_slow_masters(cx)
+            self.can_skip_slow_masters(cx, now)
                 .then_some(AcquireOutcome::Refused)
         };
         let Some(outcome) = self.attempt.outcome().or_else(skipped) else {

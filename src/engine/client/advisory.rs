@@ -53,7 +53,8 @@ impl Run {
         let usable = cx
             .links
             .matching(|link| link.is_responsive() || link.is_starting());
-        let chosen = QueueMasters::choose(&entry.key, usable, &cx.links.latencies());
+        let slowness = cx.links.slowness(usable, now);
+        let chosen = QueueMasters::choose(&entry.key, usable, cx.links.len(), slowness);
         let Some(chosen) = chosen.filter(|_| !cx.advisory.is_disabled(feature)) else {
             update.mailbox.post(WaiterEvent::Queued(Position::Unknown));
             return run;

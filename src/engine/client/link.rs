@@ -18,8 +18,7 @@ use super::operations::Id;
 use crate::engine::shared::{Advisory, Claim};
 use crate::master::commands::parse::{self, Acquired};
 use crate::master::{Connected, DeleteCommand, Fault, FaultKind, Group, NotifyMode};
-use crate::quorum::wait::waiter::Latency;
-use crate::quorum::{CleanupQueue, Deletion, Extension, Moment, RttEstimator, Silence};
+use crate::quorum::{CleanupQueue, Deletion, Extension, Latency, Moment, RttEstimator, Silence};
 use crate::telemetry::MasterHealth;
 use redis::Value;
 use std::collections::VecDeque;
@@ -378,7 +377,7 @@ impl Link {
     ) -> Option<Fault> {
         let sent = self.in_flight.pop_front()?;
         let took = now.since(sent.sent_at);
-        self.latency.handle_reply(took);
+        self.latency.handle_reply(sent.sent_at, now);
 
         // The reply that ends a stall is no sample of the usual round trip.
         match self.status {
@@ -470,6 +469,9 @@ impl Link {
         };
         if was_up {
             self.disconnected_at = now;
+        }
+        if let Some(oldest) = self.in_flight.front() {
+            self.latency.handle_end_of_wait(oldest.sent_at, now);
         }
 
         // An unanswered SET may still arrive on the old socket, even after its delete.

@@ -6,7 +6,7 @@ use super::{Link, Voter};
 use crate::answer::Answer;
 use crate::engine::shared::{Advisory, Settings};
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{Members, Moment, Verdict, probe_master};
+use crate::quorum::{Members, Moment, Slowness, Verdict, probe_master};
 use crate::telemetry::{MasterHealth, Telemetry};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -147,9 +147,15 @@ impl Links {
             .position(|other| other.index != master && other.run_id.as_ref() == Some(run_id))
     }
 
-    /// The shortest recent round trip to each master.
-    pub(crate) fn latencies(&self) -> Vec<Duration> {
-        self.iter().map(|link| link.latency.shortest()).collect()
+    /// Which masters to wait for, in a request that the `usable` ones can answer.
+    pub(super) fn slowness(&self, usable: Members, now: Moment) -> Slowness {
+        let latencies = Vec::from_iter(self.iter().map(|link| &link.latency));
+        Slowness::judge(usable, &latencies, now)
+    }
+
+    /// The masters whose votes are not worth waiting for.
+    pub(super) fn slow_voters(&self, now: Moment) -> Members {
+        self.slowness(self.usable(now), now).slow
     }
 
     /// Whether a quorum may vote, but too few of them have lately answered within `timeout`.
@@ -172,9 +178,10 @@ impl Links {
             || responsive().count() < self.quorum
     }
 
-    /// The usable master that all clients of `key` probe first (R13).
+    /// The master that all clients of `key` probe first, unless it is slow or unusable (R13).
     pub(super) fn probe_target(&self, key: &[u8], now: Moment) -> Option<usize> {
-        probe_master(key, self.usable(now), self.len())
+        let prompt = self.usable(now).without(self.slow_voters(now));
+        probe_master(key, prompt, self.len())
     }
 
     /// When a quorum's grants will count, if they do not yet and only time is missing.

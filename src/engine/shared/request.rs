@@ -62,7 +62,7 @@ pub(crate) struct AcquireRequest {
     /// The end of the caller's wait.
     pub(crate) deadline: Option<Moment>,
     pub(crate) fanout: Fanout,
-    /// After a denial, the attempt does not wait for masters that are much slower than a quorum.
+    /// After a denial, neither the attempt nor the read of the conflicting keys waits for slow masters.
     pub(crate) skips_slow: bool,
 }
 

@@ -2,7 +2,7 @@
 //! the subscription and the writer marks that those call for.
 
 use super::super::readers::WriterMarks;
-use super::{Acquisition, conflicting_keys};
+use super::{Acquisition, conflicting_keys, conflicts_to_read};
 use crate::engine::{LockState, Obstacle, QueueEntry, Refusal, Subscription, Ticket};
 use crate::error::Error;
 use crate::master::KeyState;
@@ -174,10 +174,13 @@ impl Queued<'_, '_> {
             Review::Continue => {}
         }
         if !acquisition.request.kind.yields_to_writers() {
-            self.marks.handle_conflicts(&refusal.conflicts, &states);
+            self.marks
+                .handle_conflicts(&conflicts_to_read(refusal), &states);
         }
 
-        if self.last_error.is_none() || refused.is_informative() {
+        // A slow master may have been about to grant the lock, so skipping it shows no holder.
+        let is_undecided = refused.has_skipped_slow() || self.waiter.needs_slow_votes();
+        if !is_undecided && (self.last_error.is_none() || refused.is_informative()) {
             let error = acquisition.error(refusal, refusal.kind);
             let error = acquisition.explain(error, self.last_error.as_ref()).await?;
             if has_cause(refusal) {

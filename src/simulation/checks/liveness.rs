@@ -2,7 +2,9 @@
 
 use super::super::health::{Health, RECOVERY, TOLERATED_DELAY};
 use super::super::history::{Call, Demand, History, Request};
-use super::super::plan::{FOREVER, Fault, Job, Kind, Link, Millis, Plan, TTL};
+use super::super::plan::{
+    Client, FOREVER, Fault, Job, Kind, Link, Millis, Plan, SICKNESS_NOTICED, TTL,
+};
 use super::super::time::span;
 use super::super::world::World;
 use super::{Check, Violation};
@@ -189,24 +191,32 @@ fn overtaking(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
 
 /// Whether all clients wait without a limit for one resource each, on a steady network.
 fn is_steady_queue(plan: &Plan) -> bool {
+    plan.is_steady() && plan.clients.iter().all(waits_in_queue)
+}
+
+/// Whether they wait like that, and without pauses. An idle client cannot see that a master is sick.
+fn is_busy_queue(plan: &Plan) -> bool {
     let mut clients = plan.clients.iter();
-    plan.is_steady()
-        && clients.all(|client| {
-            client.wait == FOREVER && client.job != Job::Set && !client.job.is_periodic()
-        })
+    clients.all(|client| waits_in_queue(client) && client.pause <= 1)
+}
+
+fn waits_in_queue(client: &Client) -> bool {
+    client.wait == FOREVER && client.job != Job::Set && !client.job.is_periodic()
 }
 
 /// Compares the time for which a waiter's lock lies free with a round trip to the quorum.
 fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
-    let [Fault(Kind::Delay(Link(None, master), delay), ..)] = plan.faults[..] else {
-        return None;
+    // The base latency is 1 or 2 ms each way. A fault of only one master does not slow the quorum.
+    let (round_trip, warm_up) = match plan.faults[..] {
+        // A group adds round trips to its replicas.
+        _ if plan.group.is_some() => return None,
+        [Fault(Kind::Delay(Link(None, master), delay), ..)] if is_steady_queue(plan) => {
+            (3 + master.map_or(2 * delay, |_| 0), RECOVERY)
+        }
+        _ if plan.has_one_sick_master() && is_busy_queue(plan) => (3, SICKNESS_NOTICED),
+        _ => return None,
     };
-    // A group adds round trips to its replicas.
-    if !is_steady_queue(plan) || plan.group.is_some() {
-        return None;
-    }
-    // The base latency is 1 or 2 ms each way. A delay on only one master does not slow the quorum.
-    let round_trip = 3 + master.map_or(2 * delay, |_| 0);
+
     let idle = |demand: &Demand| {
         // Readers also yield to a writer that waits.
         let writers = history
@@ -239,7 +249,7 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
         let waits = demand.until - demand.from > 3 * round_trip;
         let is_first_wait =
             waits && !std::mem::replace(&mut has_waited[demand.request.client], true);
-        demand.from > RECOVERY && !is_first_wait
+        demand.from > warm_up && !is_first_wait
     });
     let idle = Vec::from_iter(after_warm_up.map(idle));
     let mean = idle.iter().sum::<Millis>().checked_div(idle.len() as u64)?;

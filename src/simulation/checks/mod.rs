@@ -59,6 +59,7 @@ pub(super) enum Check {
     /// A client with a healthy quorum gets a free lock.
     Progress,
     /// On a steady network, that takes a few round trips on average, and nobody is passed over.
+    /// Busy clients keep that pace beside one sick master.
     Latency,
     /// A holder keeps its lock while it reaches a quorum that has it, and spreads it to the others.
     /// So it survives faults that strike one minority after another.

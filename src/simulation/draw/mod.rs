@@ -7,6 +7,7 @@ mod crowds;
 mod faults;
 mod group;
 mod losses;
+pub(super) mod sick;
 mod turns;
 
 use super::plan::{Client, FOREVER, Fault, Job, Kind, Plan, Procedure, Step, Usage};
@@ -74,6 +75,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         _ if seed % 32 == 5 => dice.fill_batches(&mut plan),
         _ if seed % 64 == 26 => dice.fill_hot(&mut plan),
         _ if seed % 32 == 9 => dice.fill_turns(&mut plan),
+        _ if seed % 32 == 18 => dice.fill_sick(&mut plan),
         0..8 => dice.fill_steady(&mut plan),
         8..14 => dice.fill_crowd(&mut plan),
         14..18 => dice.fill_forced(&mut plan),

@@ -1,11 +1,12 @@
 //! A slow master does not hold up waiters. `src/simulation/regressions.rs` covers slow clients.
 
 use super::{eventually, ms};
-use crate::fixture::GENEROUS;
+use crate::fixture::{GENEROUS, builder_for, connect_all_with, within};
 use crate::support::{await_admission, connect_all};
-use quorumlock::Redlock;
 use quorumlock::quorum::{Members, probe_master};
+use quorumlock::{Error, Lock, Redlock};
 use quorumlock_masters::{Network, Rule};
+use std::sync::{Arc, Mutex};
 
 #[tokio::test]
 async fn waiters_also_queue_on_a_fast_master_if_the_home_is_slow() {
@@ -28,4 +29,65 @@ async fn waiters_also_queue_on_a_fast_master_if_the_home_is_slow() {
     holder.release().await.unwrap();
     drop(waiter.await.unwrap().unwrap());
     assert!(eventually(GENEROUS, || !(0..3).any(queues)).await);
+}
+
+/// A handle for which the last of three masters is slow. It does not queue, so its retries probe.
+async fn connect_beside_slow_master(network: &Network) -> Redlock {
+    connect_all(network.urls()).await;
+    network.relays[2].answers(Rule::Delay(ms(150)));
+    let builder = builder_for(network.relay_urls()).without_fair_waiting();
+    connect_all_with(builder.attempt_timeout(ms(5_000)).connect_timeout(GENEROUS)).await
+}
+
+/// Returns what was reported on the way.
+async fn acquire_and_release(lock: Lock) -> Vec<Error> {
+    let errors = Arc::new(Mutex::new(Vec::new()));
+    let reported = Arc::clone(&errors);
+    let lock = lock.on_refusal(move |error| reported.lock().unwrap().push(error.clone()));
+
+    let guard = within(GENEROUS, "the wait", lock.acquire()).await;
+    guard.unwrap().release().await.unwrap();
+    std::mem::take(&mut errors.lock().unwrap())
+}
+
+#[tokio::test]
+async fn a_slow_master_outvotes_a_stale_key_without_a_reported_holder() {
+    let network = Network::start(3);
+    let redlock = connect_beside_slow_master(&network).await;
+
+    // One of the two is the probe master.
+    let name = "a";
+    for stale in [&network[0], &network[1]] {
+        assert!(eventually(GENEROUS, || !stale.exists(name)).await);
+        stale
+            .command(&["SET", name, "stale", "PX", "600000"])
+            .unwrap();
+
+        let errors = acquire_and_release(redlock.lock(name)).await;
+        assert!(errors.is_empty(), "{errors:?}");
+        stale.command(&["DEL", name]).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_slow_master_outvotes_a_stale_key_in_the_only_free_slot() {
+    let network = Network::start(3);
+    let redlock = connect_beside_slow_master(&network).await;
+    let occupy = |master: usize, slot: &str| {
+        let command = ["SET", slot, "other", "PX", "600000"];
+        network[master].command(&command).unwrap();
+    };
+
+    // Slots that look alike are tried in any order. Only the first can be won.
+    occupy(0, "a");
+    for slot in 1..8 {
+        let slot = format!("a#slot:{slot}");
+        occupy(0, &slot);
+        network[1]
+            .command(&["SET", &slot, "third", "PX", "600000"])
+            .unwrap();
+    }
+
+    let errors = acquire_and_release(redlock.lock("a").permits(8)).await;
+    assert!(errors.is_empty(), "{errors:?}");
 }

@@ -20,10 +20,10 @@ mod place;
 pub(crate) mod room;
 
 pub(crate) use census::{Census, Found, ReadTimeout};
-pub(crate) use place::{Latency, QueueMasters, slow_masters};
+pub(crate) use place::QueueMasters;
 
 use crate::quorum::{
-    AcquireOutcome, Fanout, Moment, Next, Retry, Standing, Tally, WaitPolicy, Waiting,
+    AcquireOutcome, Fanout, Members, Moment, Next, Retry, Standing, Tally, WaitPolicy, Waiting,
     expected_free,
 };
 use std::time::Duration;
@@ -78,12 +78,30 @@ pub(crate) struct Refused {
     pub(crate) probe: Option<usize>,
     /// When enough quarantines end for a quorum to vote.
     pub(crate) quorum_at: Option<Moment>,
+    /// The masters that the waiter does not wait for.
+    pub(crate) slow: Members,
 }
 
 impl Refused {
     /// A probe, or an attempt that the deadline cut short, says less than the one before it.
     pub(crate) fn is_informative(&self) -> bool {
         self.outcome != AcquireOutcome::CutShort && !self.denied_by_probe
+    }
+
+    /// Whether the attempt ended at a split vote, which slow masters could still have decided.
+    pub(crate) fn has_skipped_slow(&self) -> bool {
+        self.tally.standing() == Standing::Open
+            && self.outcome == AcquireOutcome::Refused
+            && !self.denied_by_probe
+    }
+
+    /// The masters on which to read the conflicting keys. A slow one is asked only if no other denied.
+    pub(crate) fn masters_to_read(&self) -> Members {
+        let denied = self.tally.denied();
+        match denied.without(self.slow) {
+            Members::NONE => denied,
+            prompt => prompt,
+        }
     }
 }
 
@@ -115,8 +133,9 @@ pub(crate) struct Waiter {
     behind_own: bool,
     /// A permanent error was already retried once, because a socket had been replaced.
     reconnected: bool,
-    /// The latest attempt ended without the votes of slow masters, which may be needed after all.
-    skipped_slow: bool,
+    /// The masters that denied the latest vote, if that ended without the slow ones. Cleared once a
+    /// key in the way is seen to have gone, which shows that the split was a race.
+    split_by: Members,
 }
 
 impl Waiter {
@@ -129,7 +148,7 @@ impl Waiter {
             competes: false,
             behind_own: false,
             reconnected: false,
-            skipped_slow: false,
+            split_by: Members::NONE,
         }
     }
 
@@ -156,10 +175,13 @@ impl Waiter {
                 self.waiting.release_tracker().handle_confirmed(master, now)
             }
             WaiterEvent::Unsubscribed(master) => self.waiting.handle_lost(master, now),
-            WaiterEvent::Released(master, release) => self
-                .waiting
-                .release_tracker()
-                .handle_release(master, release, now),
+            WaiterEvent::Released(master, release) => {
+                if self.split_by.contains(master) {
+                    self.split_by = Members::NONE;
+                }
+                let tracker = self.waiting.release_tracker();
+                tracker.handle_release(master, release, now);
+            }
             WaiterEvent::Queued(_)
             | WaiterEvent::QueuedAtHome(_)
             | WaiterEvent::ReleasedLocally
@@ -196,13 +218,16 @@ impl Waiter {
         }
 
         self.competes = refused.held;
-        let undecided = refused.tally.standing() == Standing::Open;
-        self.skipped_slow =
-            undecided && refused.outcome == AcquireOutcome::Refused && !refused.denied_by_probe;
+        if refused.has_skipped_slow() {
+            self.split_by = refused.tally.denied();
+        } else if !refused.denied_by_probe {
+            self.split_by = Members::NONE;
+        }
 
         self.waiting
             .handle_votes(&refused.tally, self.fanout, refused.denied_by_probe, now);
-        match !refused.tally.denied().is_empty() && self.waiting.wants_hint() {
+        let wants_keys = self.waiting.wants_hint() || refused.has_skipped_slow();
+        match wants_keys && !refused.tally.denied().is_empty() {
             true => Review::ReadConflicts,
             false => Review::Continue,
         }
@@ -229,6 +254,9 @@ impl Waiter {
 
         // If every conflicting key has gone since the refusal, the next attempt need not wait.
         let gone = found.iter().filter(|found| **found == Found::Free).count();
+        if gone > 0 {
+            self.split_by = Members::NONE;
+        }
         let free = gone + refused.tally.granted().len();
         let hint = match gone == found.len() {
             true => Some(now),
@@ -275,9 +303,15 @@ impl Waiter {
     /// Whether the attempt that is due may end at a split vote that only slow masters could decide.
     ///
     /// Such a split is usually a race with a release, and trying again is quicker. But a stale key
-    /// could block a fast master, so the attempt after it waits, as does the last.
+    /// could block a fast master, so while the keys in the way remain, the next attempt waits. So does
+    /// the last.
     pub(crate) fn may_skip_slow(&self) -> bool {
-        !self.skipped_slow && !self.waiting.is_last()
+        !self.needs_slow_votes() && !self.waiting.is_last()
+    }
+
+    /// Whether only a slow master can tell if the keys in the way belong to a holder.
+    pub(crate) fn needs_slow_votes(&self) -> bool {
+        !self.split_by.is_empty()
     }
 
     /// Whether to have a place in the queue that handles share.

@@ -1,7 +1,7 @@
 //! Chooses the masters on which a handle queues for a lock.
 //!
 //! All handles share the queue on the key's *home*: its first usable master in an order that the key
-//! decides. A slow home would set the pace of every hand-over, so a handle for which it is slow also
+//! decides. A [slow](Slowness) home would set the pace of every hand-over, so a handle for which it is slow also
 //! queues on the next masters, and follows the first of them that is not.
 //!
 //! Invariants:
@@ -10,56 +10,7 @@
 //! 2. A handle that is far from a quorum cannot tell which master the others follow. It queues on all
 //!    candidates, so that they do not overtake it.
 
-use crate::quorum::{Members, probe_master, quorum_of};
-use std::time::Duration;
-
-/// A round trip below this costs a hand-over little, and is common on a busy host.
-const NEAR: Duration = Duration::from_millis(5);
-const SAMPLES: usize = 8;
-
-/// The shortest of a master's latest round trips, which a busy client does not inflate.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Latency {
-    samples: [Duration; SAMPLES],
-    count: usize,
-}
-
-impl Latency {
-    pub(crate) fn handle_reply(&mut self, took: Duration) {
-        self.samples[self.count % SAMPLES] = took;
-        self.count = self.count.wrapping_add(1);
-    }
-
-    /// Zero before the first reply.
-    pub(crate) fn shortest(&self) -> Duration {
-        let samples = self.samples.iter().take(self.count);
-        samples.min().copied().unwrap_or_default()
-    }
-
-    /// Zero before the first reply.
-    pub(crate) fn latest(&self) -> Duration {
-        self.samples[self.count.wrapping_sub(1) % SAMPLES]
-    }
-}
-
-/// The round trip to the nearest quorum. `latencies` has the [shortest](Latency::shortest) to each master.
-fn quorum_round(usable: Members, latencies: &[Duration]) -> Duration {
-    let mut sorted = Vec::from_iter(usable.iter().map(|master| latencies[master]));
-    sorted.sort_unstable();
-    sorted.truncate(quorum_of(latencies.len()));
-    sorted.pop().unwrap_or_default()
-}
-
-/// The `usable` masters that are much farther away than a quorum.
-pub(crate) fn slow_masters(usable: Members, latencies: &[Duration]) -> Members {
-    let limit = quorum_round(usable, latencies)
-        .saturating_mul(2)
-        .saturating_add(NEAR);
-    usable
-        .iter()
-        .filter(|master| latencies[*master] > limit)
-        .collect()
-}
+use crate::quorum::{Members, Slowness, probe_master, quorum_of};
 
 /// Where a handle queues for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,9 +24,12 @@ pub(crate) struct QueueMasters {
 }
 
 impl QueueMasters {
-    /// `latencies` has the [shortest](Latency::shortest) round trip to each master.
-    pub(crate) fn choose(key: &[u8], usable: Members, latencies: &[Duration]) -> Option<Self> {
-        let masters = latencies.len();
+    pub(crate) fn choose(
+        key: &[u8],
+        usable: Members,
+        masters: usize,
+        slowness: Slowness,
+    ) -> Option<Self> {
         let quorum = quorum_of(masters);
         let home = probe_master(key, usable, masters)?;
         let order = (home..masters)
@@ -84,13 +38,12 @@ impl QueueMasters {
 
         // At most `masters - quorum` are slow, so one of this many is not.
         let candidates = || order.clone().take(masters + 1 - quorum);
-        let slow = slow_masters(usable, latencies);
         let followed = candidates()
-            .find(|master| !slow.contains(*master))
+            .find(|master| !slowness.slow.contains(*master))
             .unwrap_or(home);
 
         // A distant handle cannot tell which master the others follow (invariant 2).
-        let all = match quorum_round(usable, latencies) > NEAR {
+        let all = match slowness.is_quorum_distant {
             true => candidates().collect(),
             false => Members::from_iter([home, followed]),
         };
@@ -110,8 +63,8 @@ mod tests {
     fn choose(millis: &[u64]) -> (usize, Vec<usize>) {
         let all = Members::from_iter(0..millis.len());
         let key = (0_u8..).find(|key| probe_master(&[*key], all, millis.len()) == Some(0));
-        let latencies = Vec::from_iter(millis.iter().copied().map(Duration::from_millis));
-        let chosen = QueueMasters::choose(&[key.unwrap()], all, &latencies).unwrap();
+        let slowness = Slowness::of_round_trips(millis);
+        let chosen = QueueMasters::choose(&[key.unwrap()], all, millis.len(), slowness).unwrap();
         (chosen.followed, chosen.all.iter().collect())
     }
 

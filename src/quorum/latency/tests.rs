@@ -1,0 +1,96 @@
+use super::*;
+
+const NOBODY: [usize; 0] = [];
+/// Two lost packets, on a path that usually takes a millisecond.
+const LOSSY: [(u64, u64); 3] = [(0, 1), (100, 301), (1_000, 1_201)];
+
+fn at(millis: u64) -> Moment {
+    Moment::ZERO.plus(Duration::from_millis(millis))
+}
+
+/// Each pair says when a batch was sent, and when it was answered.
+pub(super) fn after(replies: &[(u64, u64)]) -> Latency {
+    let mut latency = Latency::default();
+    for (sent, answered) in replies {
+        latency.handle_reply(at(*sent), at(*answered));
+    }
+    latency
+}
+
+fn near() -> Latency {
+    after(&[(0, 1)])
+}
+
+fn slow_among(usable: &[usize], latencies: &[Latency], now: u64) -> Vec<usize> {
+    let usable = usable.iter().copied().collect();
+    let slowness = Slowness::judge(usable, &Vec::from_iter(latencies), at(now));
+    slowness.slow.iter().collect()
+}
+
+/// Whether this master is slow beside two near ones.
+fn is_slow(latency: Latency, now: u64) -> bool {
+    slow_among(&[0, 1, 2], &[latency, near(), near()], now) == [0]
+}
+
+#[test]
+fn a_master_is_slow_if_it_is_much_farther_than_a_quorum() {
+    let slow = |millis| Vec::from_iter(Slowness::of_round_trips(millis).slow.iter());
+    assert_eq!(slow(&[1, 7, 1]), NOBODY);
+    assert_eq!(slow(&[1, 8, 1]), [1]);
+    assert_eq!(slow(&[1, 80, 80]), NOBODY);
+    assert_eq!(slow(&[80]), NOBODY);
+}
+
+#[test]
+fn repeated_overdue_replies_make_a_master_slow_for_a_while() {
+    assert!(is_slow(after(&LOSSY), 1_201));
+    assert!(is_slow(after(&LOSSY), 11_200));
+    assert!(!is_slow(after(&LOSSY), 11_201));
+}
+
+#[test]
+fn one_stall_makes_no_master_slow() {
+    let stall = [(0, 1), (100, 3_000), (500, 3_000), (2_000, 3_001)];
+    assert!(!is_slow(after(&stall), 3_001));
+
+    let rare_stalls = [(0, 1), (100, 400), (20_000, 20_300)];
+    assert!(!is_slow(after(&rare_stalls), 20_300));
+}
+
+#[test]
+fn a_socket_that_is_given_up_counts_as_an_overdue_reply() {
+    let mut latency = after(&LOSSY[..2]);
+    latency.handle_end_of_wait(at(1_000), at(1_400));
+    assert!(is_slow(latency, 1_400));
+}
+
+#[test]
+fn the_usual_round_trip_of_a_distant_master_is_not_overdue() {
+    let distant = after(&[(0, 150), (200, 400), (500, 800)]);
+    assert!(!distant.is_erratic(at(800)));
+}
+
+#[test]
+fn erratic_masters_are_awaited_if_a_quorum_needs_them() {
+    let lossy = after(&LOSSY);
+    assert_eq!(
+        slow_among(&[0, 1, 2], &[lossy, lossy, near()], 2_000),
+        NOBODY
+    );
+    assert_eq!(slow_among(&[0], &[lossy], 2_000), NOBODY);
+
+    // The second master has died.
+    assert_eq!(slow_among(&[0, 2], &[lossy, near(), near()], 2_000), [1]);
+}
+
+#[test]
+fn a_distant_master_is_awaited_if_it_stands_in_for_an_erratic_one() {
+    let latencies = [after(&LOSSY), near(), after(&[(0, 80)])];
+    assert_eq!(slow_among(&[0, 1, 2], &latencies, 2_000), [0]);
+}
+
+#[test]
+fn a_stalled_master_is_awaited_only_if_a_quorum_needs_it() {
+    assert_eq!(slow_among(&[1, 2], &[near(); 3], 0), [0]);
+    assert_eq!(slow_among(&[2], &[near(); 3], 0), NOBODY);
+}
