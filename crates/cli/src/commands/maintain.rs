@@ -91,9 +91,15 @@ async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer
             _ => true,
         });
         let failure = Failure::from(error).adding("\n  hint: run `quorumlock doctor`");
-        match is_loss && failure.exit == Exit::Unavailable {
-            true => failure.adding("; if fencing tokens cannot jump, see --accept-loss"),
-            false => failure,
+        if !is_loss || failure.exit != Exit::Unavailable {
+            return failure;
+        }
+
+        // No repair in this mode can succeed for a user who cannot detect restarts.
+        let is_unwatched = |membership: &Membership| *membership == Membership::Unwatched;
+        match redlock.memberships().iter().all(is_unwatched) {
+            true => failure.adding("; if no client detects restarts either, pass --restarts off"),
+            false => failure.adding("; if fencing tokens cannot jump, see --accept-loss"),
         }
     })
 }

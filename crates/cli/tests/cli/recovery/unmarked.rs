@@ -83,6 +83,21 @@ fn a_repair_with_a_narrow_acl_copies_its_own_prefix() {
 }
 
 #[test]
+fn a_repair_by_a_user_without_info_names_the_mode_that_works() {
+    let fleet = Fleet::start(3);
+    tell(&fleet[2..], "SET quorumlock:fence:a 7");
+    let restricted = operator(as_user(&fleet, "+@all -@dangerous ~* &*"));
+
+    let said = restricted.run("masters repair");
+    assert!(said.expect(69).err.contains("--restarts off"), "{said:?}");
+    assert!(!said.err.contains("--accept-loss"), "{said:?}");
+
+    restricted.run("masters repair --restarts off").expect(0);
+    assert_eq!(fleet[0].get("quorumlock:fence:a").unwrap(), b"7");
+    assert_unmarked(&fleet);
+}
+
+#[test]
 fn a_repair_needs_scan_only_for_several_masters_with_data() {
     let fleet = Fleet::start(3);
     let urls = as_user(&fleet, "+@all -scan -dbsize ~* &*");
