@@ -53,8 +53,12 @@ spec:
           image: quorumlock
           command: [sh, /scripts/repair]
           envFrom: [{configMapRef: {name: locks-settings}}]
-          # The script writes this file. Commands that are run with `kubectl exec` read it too.
-          env: [{name: QUORUMLOCK_MASTERS_FILE, value: /state/masters}]
+          env:
+            # The script writes this file. Commands that are run with `kubectl exec` read it too.
+            - {name: QUORUMLOCK_MASTERS_FILE, value: /state/masters}
+            # A repair is in no hurry, and this container has a small share of a busy node.
+            - {name: QUORUMLOCK_CONNECT_TIMEOUT, value: 5s}
+            - {name: QUORUMLOCK_TIMEOUT, value: 5s}
           resources: {requests: {cpu: 10m, memory: 32Mi}}
           securityContext:
             allowPrivilegeEscalation: false

@@ -112,7 +112,7 @@ def test_a_rollout_disturbs_no_client(cluster, install):
 
 def test_without_the_readiness_a_rollout_does(manifests, cluster, install):
     manifests.remove_readiness()
-    client = install("20s")
+    client = install("30s")
 
     with observe(client) as effects:
         roll_out(cluster)
@@ -176,7 +176,7 @@ def test_masters_that_are_gone_are_replaced_in_turn(cluster, install):
 
 
 def test_masters_that_restart_at_once_recover_by_themselves(cluster, install):
-    client = install("20s")
+    client = install("30s")
     assert client.job("finished") == "ran"
 
     pods = list(cluster.kubelet.pods.values())

@@ -143,6 +143,7 @@ def test_a_wrong_maximum_ttl_is_logged_once(manifests, masters, deploy):
 def test_a_restarted_container_needs_another_repair(masters, deploy):
     assert deploy("1h").token("first") == 1
     pod = masters.pods["locks-0"]
+    earlier = pod.sidecar.log()
 
     pod.server.process.kill()
     assert not pod.is_ready()
@@ -152,7 +153,7 @@ def test_a_restarted_container_needs_another_repair(masters, deploy):
     assert not pod.is_ready()
 
     # The sidecar obeys TERM although its repair would wait for an hour.
-    until(lambda: pod.sidecar.log().count("all masters answer") == 2, "the repair has begun")
+    until(lambda: "repairing" in pod.sidecar.log().removeprefix(earlier), "the repair has begun")
     masters.stop("locks-0")
 
 
