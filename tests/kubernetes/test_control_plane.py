@@ -11,6 +11,8 @@ from control_plane import ControlPlane
 from stateful_set import NAMES
 from waiting import PATIENCE, until
 
+pytestmark = pytest.mark.wide
+
 MAX_TTL = "6s"
 
 
@@ -124,7 +126,7 @@ def test_without_the_readiness_a_rollout_does(manifests, cluster, install):
 def test_draining_every_node_disturbs_no_client(cluster, install):
     with observe(install()) as effects:
         for name in NAMES:
-            # Each drain begins at once, so only the budget makes it wait.
+            # Each drain begins before the last evicted pod is Ready.
             node = cluster.node_of(name)
             cluster.kubectl("drain", node, "--delete-emptydir-data", f"--timeout={PATIENCE}s")
             cluster.kubectl("uncordon", node)

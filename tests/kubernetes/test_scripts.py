@@ -111,6 +111,7 @@ def test_without_the_readiness_tokens_jump_and_jobs_are_refused(manifests, maste
     assert (effects.tokens, effects.due_job) == ("jumped", "refused")
 
 
+@pytest.mark.wide
 def test_a_new_deployment_waits_for_its_last_master(manifests, masters, deploy):
     manifests.set_max_ttl("2s")
     first, second = masters.start("locks-0"), masters.start("locks-1")
@@ -125,6 +126,7 @@ def test_a_new_deployment_waits_for_its_last_master(manifests, masters, deploy):
     assert deploy("2s").token("first") == 1
 
 
+@pytest.mark.wide
 def test_a_wrong_maximum_ttl_is_logged_once(manifests, masters, deploy):
     assert deploy("1h").token("first") == 1
 
@@ -140,6 +142,7 @@ def test_a_wrong_maximum_ttl_is_logged_once(manifests, masters, deploy):
     masters.stop("locks-2")
 
 
+@pytest.mark.wide
 def test_a_restarted_container_needs_another_repair(masters, deploy):
     assert deploy("1h").token("first") == 1
     pod = masters.pods["locks-0"]
@@ -157,6 +160,7 @@ def test_a_restarted_container_needs_another_repair(masters, deploy):
     masters.stop("locks-0")
 
 
+@pytest.mark.wide
 def test_strict_clients_are_admitted_by_a_person(masters, deploy):
     client = deploy("1h", restarts="strict")
     assert client.try_lock("first").returncode == 69
