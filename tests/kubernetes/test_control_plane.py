@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import time
 
 import pytest
 
@@ -184,12 +185,14 @@ def test_masters_that_restart_at_once_recover_by_themselves(cluster, install):
     pods = list(cluster.kubelet.pods.values())
     for pod in pods:
         pod.kill()
+    killed_at = time.monotonic()
     cluster.kubectl("delete", "pods", "--all", "--force")
     for pod in pods:
         cluster.wait_for_successor(pod)
     assert client.try_lock("free").returncode == 69
 
     cluster.wait_until_ready()
+    assert time.monotonic() - killed_at > 30, "the quarantine was cut short"
     assert client.token("first") > JUMPED
     assert [client.job("finished"), client.job("due")] == ["skipped", "refused"]
 
