@@ -52,7 +52,7 @@ impl Latency {
         }
 
         // A single one may be a server's fork or a pause of this process. Few handles would notice
-        // it, and they would overtake the waiters that stay in that master's queue.
+        // it, so a second queue would be of no use to them.
         let previous = self.overdue_at.replace(now);
         if previous.is_some_and(|previous| sent_at.since(previous) < MEMORY) {
             self.erratic_until = Some(now.plus(MEMORY));
@@ -81,6 +81,8 @@ impl Latency {
 pub(crate) struct Slowness {
     /// The masters that need not be waited for.
     pub(crate) slow: Members,
+    /// Those whose replies were overdue. Unlike a distance, other handles may not have noticed that.
+    pub(crate) erratic: Members,
     /// Even the nearest quorum is far away, so handles elsewhere may judge differently.
     pub(crate) is_quorum_distant: bool,
 }
@@ -112,6 +114,7 @@ impl Slowness {
                 true => (0..masters).filter(is_slow).collect(),
                 false => Members::NONE,
             },
+            erratic: usable.without(steady),
             is_quorum_distant: quorum_round > NEAR,
         }
     }

@@ -51,7 +51,9 @@ const BUGS: &[(&str, &str, &str)] = &[
     // Readers and permits go one at a time.
     ("Latency", "self.share_room()", "()"),
     // A slow master is not recognized.
-    ("Latency", "link.latency.shortest()", "Duration::ZERO"),
+    ("Latency", "latencies[master].shortest()", "Duration::ZERO"),
+    // Nor is one that loses packets.
+    ("Latency", "latencies[*master].is_erratic(now)", "false"),
     // A new lock is not extended.
     ("Lease", "cx.watchdog.schedule(&lock, now)", "()"),
     // An attempt ignores the end of the wait.
@@ -115,6 +117,7 @@ fn file_of(expression: &str) -> Option<String> {
         "src/lock",
         "src/master/group",
         "src/quorum/admission",
+        "src/quorum/latency.rs",
         "src/quorum/rival",
     ]);
     let mut places = files

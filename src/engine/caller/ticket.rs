@@ -47,6 +47,7 @@ impl<'a> Ticket<'a> {
                 key: Arc::clone(key),
                 id: queue::entry_id(&core.queue_id, kind.has_several_holders()),
                 joined: Mutex::new(Members::NONE),
+                doubts_home: AtomicBool::new(false),
                 is_submitted: AtomicBool::new(false),
             }),
             arrived,
@@ -62,7 +63,9 @@ impl<'a> Ticket<'a> {
 
     /// Reads the queue's answers, joins or renews if that is due, and returns the position.
     pub(crate) fn poll(&mut self, now: Moment) -> Position {
-        for event in self.mailbox.take() {
+        let events = self.mailbox.take();
+        let doubts_home = self.entry.doubts_home.load(Ordering::Relaxed);
+        for event in events {
             match event {
                 WaiterEvent::Queued(position) => self.position = position,
                 WaiterEvent::QueuedAtHome(position) => self.at_home = position,
@@ -71,8 +74,7 @@ impl<'a> Ticket<'a> {
                     // A new mailbox discards it.
                     self.mailbox = Arc::default();
                     self.turn = None;
-                    self.position = Position::First;
-                    self.at_home = Position::Unknown;
+                    self.take_turn(master, doubts_home);
                     self.room = (message != stable_hash(queue::ROOM)).then_some(0);
                     break;
                 }
@@ -93,7 +95,9 @@ impl<'a> Ticket<'a> {
             self.renew_at = now;
         }
 
-        if matches!(self.position, Position::Behind(_)) && self.turn.is_none() {
+        let awaits_turn = matches!(self.position, Position::Behind(_))
+            || doubts_home && matches!(self.at_home, Position::Behind(_));
+        if awaits_turn && self.turn.is_none() {
             let turn = Keys::One(queue::turn_of(&self.entry.key, &self.entry.id));
             self.turn = Some(Subscription::new(self.core, &turn, &self.mailbox));
         }
@@ -106,9 +110,18 @@ impl<'a> Ticket<'a> {
             }
         }
 
-        match self.at_home {
-            Position::First => Position::First,
-            _ => self.position,
+        Position::of_both(self.position, self.at_home, doubts_home)
+    }
+
+    /// Beside an erratic home, a turn counts only for the queue that announced it.
+    fn take_turn(&mut self, master: usize, doubts_home: bool) {
+        if !doubts_home {
+            self.position = Position::First;
+            self.at_home = Position::Unknown;
+        } else if self.at_home == Position::Behind(master) {
+            self.at_home = Position::First;
+        } else {
+            self.position = Position::First;
         }
     }
 

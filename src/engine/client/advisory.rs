@@ -60,6 +60,9 @@ impl Run {
             return run;
         };
 
+        entry
+            .doubts_home
+            .store(chosen.doubts_home, Ordering::Relaxed);
         let before = std::mem::replace(&mut *lock(&entry.joined), chosen.all);
         // Update the chosen masters, and leave the queues of those that are no longer chosen.
         let concerned = |master: &usize| before.contains(*master) || chosen.all.contains(*master);

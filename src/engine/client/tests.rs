@@ -270,6 +270,7 @@ fn renewals_of_queue_places_leave_room_for_extensions() {
             key: number.to_string().into_bytes().into(),
             id: String::new(),
             joined: Members::NONE.into(),
+            doubts_home: false.into(),
             is_submitted: true.into(),
         };
         fixture.send(Request::Queue(QueueUpdate {

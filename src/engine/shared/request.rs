@@ -127,6 +127,8 @@ pub(crate) struct Entry {
     pub(in crate::engine) id: String,
     /// The masters that the latest update chose to queue on.
     pub(in crate::engine) joined: Mutex<Members>,
+    /// Whether that update found the key's home master erratic.
+    pub(in crate::engine) doubts_home: AtomicBool,
     /// A renewal has not reached the engine yet. More would only pile up behind an overloaded one.
     pub(in crate::engine) is_submitted: AtomicBool,
 }

@@ -28,6 +28,10 @@ use crate::quorum::{
 };
 use std::time::Duration;
 
+/// How long a waiter with a contested turn lets a rival go first. It covers the rival's wake-up on a
+/// busy host, and is what each hand-over costs if there is no such rival.
+const HEAD_START: Duration = Duration::from_millis(5);
+
 /// Where a waiter stands in the queue that handles share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
@@ -36,6 +40,8 @@ pub(crate) enum Position {
     /// Others are ahead in the queue on this master.
     Behind(usize),
     First,
+    /// First in only one of two queues, so another waiter may have the better claim.
+    Contested,
     /// The queue failed, or is not in use.
     Unknown,
 }
@@ -136,6 +142,8 @@ pub(crate) struct Waiter {
     /// The masters that denied the latest vote, if that ended without the slow ones. Cleared once a
     /// key in the way is seen to have gone, which shows that the split was a race.
     split_by: Members,
+    /// When a contested attempt that is due may begin.
+    yields_until: Option<Moment>,
 }
 
 impl Waiter {
@@ -149,6 +157,7 @@ impl Waiter {
             behind_own: false,
             reconnected: false,
             split_by: Members::NONE,
+            yields_until: None,
         }
     }
 
@@ -289,10 +298,18 @@ impl Waiter {
             Next::GiveUp => Step::GiveUp,
             Next::PauseUntil(due) if due > now => Step::SleepUntil(due),
             Next::PauseUntil(_) => {
+                if self.position == Position::Contested && !self.waiting.is_last() {
+                    let until = *self.yields_until.get_or_insert(now.plus(HEAD_START));
+                    if now < until && until < self.deadline().minus(HEAD_START) {
+                        return Step::SleepUntil(until);
+                    }
+                }
+
+                self.yields_until = None;
                 self.behind_own = false;
                 self.fanout = self.waiting.begin_try(now);
                 // The first in line has no rivals to probe for.
-                if self.position == Position::First {
+                if matches!(self.position, Position::First | Position::Contested) {
                     self.fanout = Fanout::All;
                 }
                 Step::Attempt(self.fanout)
@@ -336,5 +353,35 @@ impl Waiter {
 
     pub(crate) fn refusals(&self) -> u32 {
         self.waiting.refusals()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn first_step(position: Position, policy: WaitPolicy) -> (Waiter, Step) {
+        let retry = Retry::new(HEAD_START, HEAD_START);
+        let mut waiter = Waiter::begin(retry, policy, 3, Moment::ZERO);
+        waiter.handle_position(position, Moment::ZERO);
+        let step = waiter.poll(Moment::ZERO);
+        (waiter, step)
+    }
+
+    #[test]
+    fn a_contested_turn_gives_a_rival_a_head_start() {
+        let later = Moment::ZERO.plus(HEAD_START);
+        let (mut waiter, step) = first_step(Position::Contested, WaitPolicy::Forever);
+        assert_eq!(step, Step::SleepUntil(later));
+        assert_eq!(waiter.poll(later), Step::Attempt(Fanout::All));
+    }
+
+    #[test]
+    fn a_clear_turn_and_a_wait_that_is_ending_give_none() {
+        let attempt = Step::Attempt(Fanout::All);
+        assert_eq!(first_step(Position::First, WaitPolicy::Forever).1, attempt);
+
+        let brief = WaitPolicy::AtMost(HEAD_START);
+        assert_eq!(first_step(Position::Contested, brief).1, attempt);
     }
 }

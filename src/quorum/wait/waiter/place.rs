@@ -9,7 +9,10 @@
 //!    queues say. So queues that disagree on the order cannot block each other.
 //! 2. A handle that is far from a quorum cannot tell which master the others follow. It queues on all
 //!    candidates, so that they do not overtake it.
+//! 3. Handles that have not noticed an erratic home, and those of earlier releases, queue only there.
+//!    So a handle that has noticed gives them a head start, unless it is first in both of its queues.
 
+use super::Position;
 use crate::quorum::{Members, Slowness, probe_master, quorum_of};
 
 /// Where a handle queues for one key.
@@ -21,6 +24,8 @@ pub(crate) struct QueueMasters {
     pub(crate) followed: usize,
     /// All masters on which the handle queues.
     pub(crate) all: Members,
+    /// The home is not followed because it is erratic (invariant 3).
+    pub(crate) doubts_home: bool,
 }
 
 impl QueueMasters {
@@ -51,7 +56,20 @@ impl QueueMasters {
             home,
             followed,
             all,
+            doubts_home: followed != home && slowness.erratic.contains(home),
         })
+    }
+}
+
+impl Position {
+    /// Where a handle stands, given its positions on the followed master and on a slow home.
+    pub(crate) fn of_both(followed: Self, at_home: Self, doubts_home: bool) -> Self {
+        match (followed, at_home) {
+            (Self::First, Self::First) => Self::First,
+            (Self::First, _) | (_, Self::First) if doubts_home => Self::Contested,
+            (_, Self::First) => Self::First,
+            _ => followed,
+        }
     }
 }
 
@@ -78,6 +96,17 @@ mod tests {
     fn a_slow_home_is_joined_but_not_followed() {
         assert_eq!(choose(&[80, 1, 1]), (1, vec![0, 1]));
         assert_eq!(choose(&[80, 80, 1, 1, 1]), (2, vec![0, 2]));
+    }
+
+    #[test]
+    fn only_an_erratic_home_makes_a_turn_contested() {
+        use Position::{Behind, Contested, First, Unknown};
+        for (followed, at_home) in [(First, Behind(0)), (First, Unknown), (Behind(1), First)] {
+            assert_eq!(Position::of_both(followed, at_home, true), Contested);
+            assert_eq!(Position::of_both(followed, at_home, false), First);
+        }
+        assert_eq!(Position::of_both(First, First, true), First);
+        assert_eq!(Position::of_both(Behind(1), Behind(0), true), Behind(1));
     }
 
     #[test]
