@@ -18,9 +18,11 @@ pub(super) fn refresh() {
     let certificates = rustls_native_certs::load_native_certs().certs;
     certificates.hash(&mut hasher);
 
+    // The hash is stored last, so that a parallel connect cannot use the old copy meanwhile.
     let hash = hasher.finish();
-    if SEEN.swap(hash, Ordering::Relaxed) != hash {
+    if SEEN.load(Ordering::Acquire) != hash {
         clear_cache();
+        SEEN.store(hash, Ordering::Release);
     }
 }
 
