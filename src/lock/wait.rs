@@ -16,7 +16,7 @@ use crate::engine::{
 use crate::error::{Blocker, Error, ErrorKind};
 use crate::master::{Key, KeyState, Keys, writers_of};
 use crate::quorum::wait::waiter::{Found, WaiterEvent};
-use crate::quorum::{AcquireOutcome, MAX_READERS};
+use crate::quorum::{AcquireOutcome, MAX_READERS, Members};
 use crate::telemetry::{AcquireTrace, Votes};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -211,11 +211,17 @@ impl Acquisition<'_> {
     }
 
     /// Adds details to `error`: the disabled features and, for a labelled request, who holds the
-    /// lock. If the holder cannot be read in time, that of the `previous` error is kept.
-    async fn explain(&self, mut error: Error, previous: Option<&Error>) -> Result<Error, Error> {
+    /// lock. If the holder cannot be read in time and without the `slow` masters, that of the
+    /// `previous` error is kept.
+    async fn explain(
+        &self,
+        mut error: Error,
+        previous: Option<&Error>,
+        slow: Members,
+    ) -> Result<Error, Error> {
         if let (Some(_), Some(resource)) = (&self.request.label, error.conflicting_resource()) {
             let key = self.core.key_of(&resource.into())?;
-            let lookup = self.core.find_holder(key, self.request.end());
+            let lookup = self.core.find_holder(key, slow, self.request.end());
             error = error.held_by(match lookup.await? {
                 Lookup::Held(_, holder) => holder,
                 Lookup::Vacant => None,

@@ -41,8 +41,8 @@ impl Latency {
 
     /// The wait for a reply has ended, because it came or because its socket was given up.
     pub(crate) fn handle_end_of_wait(&mut self, sent_at: Moment, now: Moment) {
-        let waited = now.since(sent_at);
-        if waited < OVERDUE_AFTER || waited - OVERDUE_AFTER < self.shortest().saturating_mul(2) {
+        let excess = now.since(sent_at).checked_sub(OVERDUE_AFTER);
+        if excess.is_none_or(|excess| excess < self.shortest().saturating_mul(2)) {
             return;
         }
 

@@ -1,7 +1,7 @@
 //! Contention beside one sick master.
 
 use super::draw::Dice;
-use super::draw::sick::SICKNESSES;
+use super::draw::sick::{SICKNESSES, Sickness};
 use super::plan::{Data, FOREVER, Fault, Job, Kind, Millis, Plan};
 use super::regressions::{client, passes, passing_histories, plan};
 
@@ -26,7 +26,10 @@ fn no_sick_master_delays_the_hand_overs() {
 #[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
 fn a_sick_master_stands_in_for_one_that_dies() {
     const DEATH: Millis = 6_000;
-    for sickness in SICKNESSES {
+
+    // The distant master is beyond the timeout, so its votes never count.
+    let is_within_reach = |sickness: &Sickness| !matches!(sickness, Sickness::Distance);
+    for sickness in SICKNESSES.into_iter().filter(is_within_reach) {
         let death = Fault(Kind::Restart(1, Data::Kept), DEATH, FOREVER);
         let mut plan = plan(vec![client(Job::Exclusive, 80, 1); 3], vec![death]);
         Dice(0).add_sickness(&mut plan, 0, sickness);

@@ -133,7 +133,7 @@ async fn watch_queues(fleet: &Fleet, sick: usize) -> usize {
     for _ in 0..SAMPLES {
         sleep(PHASE / 2 / SAMPLES).await;
         let is_queued =
-            |name: &&str| fleet[(sick + 1) % 3].exists(&format!("quorumlock:queue:{name}"));
+            |name: &&str| fleet[(sick + 1) % 3].exists(format!("quorumlock:queue:{name}"));
         missing += u32::from(!names.iter().all(is_queued));
     }
 

@@ -51,9 +51,17 @@ const BUGS: &[(&str, &str, &str)] = &[
     // Readers and permits go one at a time.
     ("Latency", "self.share_room()", "()"),
     // A slow master is not recognized.
-    ("Latency", "latencies[master].shortest()", "Duration::ZERO"),
-    // Nor is one that loses packets.
-    ("Latency", "latencies[*master].is_erratic(now)", "false"),
+    (
+        "Latency",
+        "Slowness::judge(usable, &latencies, now)",
+        "Slowness::judge(Members::NONE, &latencies, now)",
+    ),
+    // A master that loses packets keeps the queue.
+    (
+        "Latency",
+        "cx.links.slowness(usable, now)",
+        "cx.links.slowness(usable, Moment::MAX)",
+    ),
     // A new lock is not extended.
     ("Lease", "cx.watchdog.schedule(&lock, now)", "()"),
     // An attempt ignores the end of the wait.
@@ -117,7 +125,6 @@ fn file_of(expression: &str) -> Option<String> {
         "src/lock",
         "src/master/group",
         "src/quorum/admission",
-        "src/quorum/latency.rs",
         "src/quorum/rival",
     ]);
     let mut places = files

@@ -65,7 +65,7 @@ queries! {
     /// Returns, per master, the indexes of the `keys` that exist.
     FindExisting = find_existing(keys: Vec<Key>, masters: Members) -> Vec<Result<Vec<usize>, Fault>>;
     /// Looks up the holder of `key` within a few round trips, and by `deadline`.
-    FindHolder = find_holder(key: Key, deadline: Moment) -> Lookup;
+    FindHolder = find_holder(key: Key, slow: Members, deadline: Moment) -> Lookup;
     /// As `find_holder`, with a full timeout.
     ProbeHolder = probe_holder(key: Key) -> Lookup;
     /// As `probe_holder`, but does not rely on masters that may have lost locks.

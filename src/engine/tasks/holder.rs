@@ -7,7 +7,7 @@ use crate::engine::shared::{Lookup, Trust};
 use crate::master::commands::holder;
 use crate::master::{Holder, Key};
 use crate::quorum::status::{Conclusion, Content, conclude};
-use crate::quorum::{Certainty, Moment, Readers, stable_hash};
+use crate::quorum::{Certainty, Members, Moment, Readers, stable_hash};
 use crate::sys::clock;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -23,9 +23,20 @@ struct Reply {
     trust: Trust,
 }
 
-/// Finds out whose keys the masters have, which explains a denial.
-pub(super) async fn find_holder(engine: &Engine, key: &Key, deadline: Moment) -> Lookup {
-    lookup(&read(engine, key, deadline, async |_| Some(Trust::INTACT)).await)
+/// Finds out whose keys the masters have, which explains a denial. The `slow` ones are not asked.
+pub(super) async fn find_holder(
+    engine: &Engine,
+    key: &Key,
+    slow: Members,
+    deadline: Moment,
+) -> Lookup {
+    let masters = engine.core.all_masters().without(slow);
+    lookup(
+        &read(engine, key, masters, deadline, async |_| {
+            Some(Trust::INTACT)
+        })
+        .await,
+    )
 }
 
 /// Finds out who holds the lock, also if masters have lost its keys.
@@ -33,7 +44,8 @@ pub(super) async fn find_leader(admission: &AdmissionDriver, key: &Key) -> Looku
     let engine = &admission.engine;
     let began = clock::now();
     let known = async |master| trust::known(admission, master, began).await;
-    let mut replies = read(engine, key, began.plus(engine.core.timeout()), known).await;
+    let deadline = began.plus(engine.core.timeout());
+    let mut replies = read(engine, key, engine.core.all_masters(), deadline, known).await;
 
     // The handle's own admission may say nothing of a master, so let the markers decide.
     if let Lookup::Unknown(_) = lookup(&replies) {
@@ -48,10 +60,11 @@ pub(super) async fn find_leader(admission: &AdmissionDriver, key: &Key) -> Looku
     lookup(&replies)
 }
 
-/// Reads `key` and its record on all masters, until the replies are conclusive.
+/// Reads `key` and its record on `masters`, until the replies are conclusive.
 async fn read(
     engine: &Engine,
     key: &Key,
+    masters: Members,
     deadline: Moment,
     trust: impl AsyncFn(usize) -> Option<Trust>,
 ) -> Vec<Reply> {
@@ -80,7 +93,7 @@ async fn read(
     };
 
     let mut replies = vec![unread(Trust::UNREAD); engine.quorum_config.masters];
-    let mut reads: FuturesUnordered<_> = (0..replies.len()).map(read).collect();
+    let mut reads: FuturesUnordered<_> = masters.iter().map(read).collect();
     while let Lookup::Unknown(_) = lookup(&replies)
         && let Some((master, reply)) = reads.next().await
     {

@@ -26,7 +26,7 @@ pub(crate) use period::period_replies;
 
 use crate::engine::client::Link;
 use crate::engine::shared::{Acquire, PendingCleanup, Query, until};
-use crate::quorum::Moment;
+use crate::quorum::{Members, Moment};
 use crate::sys::clock;
 use admission::AdmissionDriver;
 use futures_util::FutureExt;
@@ -122,8 +122,8 @@ impl Tasks {
             Read(targets, timeout, deadline) => inspect::read(&tasks.engine, &targets, timeout, deadline),
             ReadOnQuorum(keys, timeout) => inspect::read_on_quorum(&tasks.engine, &keys, timeout),
             FindExisting(keys, masters) => inspect::find_existing(&tasks.engine, &keys, masters),
-            FindHolder(key, deadline) => holder::find_holder(&tasks.engine, &key, deadline.min(tasks.engine.advisory_deadline())),
-            ProbeHolder(key) => holder::find_holder(&tasks.engine, &key, clock::now().plus(tasks.engine.core.timeout())),
+            FindHolder(key, slow, deadline) => holder::find_holder(&tasks.engine, &key, slow, deadline.min(tasks.engine.advisory_deadline())),
+            ProbeHolder(key) => holder::find_holder(&tasks.engine, &key, Members::NONE, clock::now().plus(tasks.engine.core.timeout())),
             FindLeader(key) => holder::find_leader(&tasks.admission, &key),
             Assess(masters, since) => trust::assess(&tasks.admission, masters, since),
             ForceRelease(key) => force::force_release(&tasks.engine, &key),

@@ -5,7 +5,7 @@ use crate::engine::{LockState, Obstacle, Refusal};
 use crate::error::{Error, ErrorKind};
 use crate::master::FaultKind;
 use crate::quorum::wait::waiter::{Census, ReadTimeout};
-use crate::quorum::{AcquireOutcome, Occupancy, SplitAction, SplitRetry};
+use crate::quorum::{AcquireOutcome, Members, Occupancy, SplitAction, SplitRetry};
 use crate::sys::random;
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ impl Acquisition<'_> {
 
     /// Completes the error of a single try, and passes it to the caller's callback.
     pub(super) async fn report(&self, error: Error) -> Result<Error, Error> {
-        let error = self.explain(error, None).await?;
+        let error = self.explain(error, None, Members::NONE).await?;
         self.on_refusal.inspect(|callback| callback.call(&error));
         Ok(error)
     }

@@ -182,7 +182,8 @@ impl Queued<'_, '_> {
         let is_undecided = refused.has_skipped_slow() || self.waiter.needs_slow_votes();
         if !is_undecided && (self.last_error.is_none() || refused.is_informative()) {
             let error = acquisition.error(refusal, refusal.kind);
-            let error = acquisition.explain(error, self.last_error.as_ref()).await?;
+            let previous = self.last_error.as_ref();
+            let error = acquisition.explain(error, previous, refused.slow).await?;
             if has_cause(refusal) {
                 self.entry
                     .share(&Obstacle::Refusal(Arc::new(error.clone())));
