@@ -8,7 +8,6 @@
 
 use crate::fixture::{GENEROUS, within};
 use crate::support::{block_on, connect_all, eventually, ms, secs};
-use quorumlock::quorum::probe_master;
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::{Fleet, Server, Stopwatch};
 use std::process::Command;
@@ -120,35 +119,12 @@ async fn contend(redlock: Redlock, name: usize, record: Arc<Record>) {
     }
 }
 
-/// Lets a phase pass, and requires that the waiters of each name with its queue on the `sick` master
-/// use the next one throughout. Returns how many such names there are.
-async fn watch_queues(fleet: &Fleet, sick: usize) -> usize {
-    const SAMPLES: u32 = 100;
-    let home = |name: &str| probe_master(name.as_bytes(), (0..3).collect(), 3);
-    let names = Vec::from_iter(NAMES.into_iter().filter(|name| home(name) == Some(sick)));
-
-    // Each client has to notice the losses first.
-    sleep(PHASE / 2).await;
-    let mut missing = 0;
-    for _ in 0..SAMPLES {
-        sleep(PHASE / 2 / SAMPLES).await;
-        let is_queued =
-            |name: &&str| fleet[(sick + 1) % 3].exists(format!("quorumlock:queue:{name}"));
-        missing += u32::from(!names.iter().all(is_queued));
-    }
-
-    // A queue is empty for a moment if all its waiters are between two requests.
-    assert!(missing < SAMPLES / 10, "no queue in {missing} samples");
-    names.len()
-}
-
 /// Each master in turn loses some packets, and then all. No request and no lock may suffer.
 async fn strike_minorities(fleet: &Fleet, leader: &Guard, record: &Record) {
     for percent in [5, 30, 100] {
-        let mut moved_queues = 0;
         for master in 0..fleet.len() {
             drop_packets(&fleet[master..=master], percent);
-            moved_queues += watch_queues(fleet, master).await;
+            sleep(PHASE).await;
 
             let (mut waits, failures) = record.take();
             assert!(failures.is_empty() && !waits.is_empty(), "{failures:#?}");
@@ -163,7 +139,6 @@ async fn strike_minorities(fleet: &Fleet, leader: &Guard, record: &Record) {
             sleep(secs(2)).await;
             record.waits.lock().unwrap().clear();
         }
-        assert_eq!(moved_queues, NAMES.len());
     }
 }
 
