@@ -123,7 +123,7 @@ fn tutorial() {
 fn fenced() {
     let stdout = output_of("fenced");
     let lines: Vec<&str> = stdout.lines().collect();
-    let [first, second, third] = lines[..] else {
+    let [first, second, third, fourth] = lines[..] else {
         panic!("{stdout}");
     };
     let number = |line: &str, rest: &str| -> Option<u64> {
@@ -131,11 +131,15 @@ fn fenced() {
         number.parse().ok()
     };
     // Failed attempts also increment counters, so compare only the order.
-    let paused = number(first, " is paused: its lease expired");
-    let newer = number(second, " writes 90");
+    let paused = number(first, " reads unpaid, and is paused: its lease expired");
+    let newer = number(second, " reads unpaid");
     assert!(paused.is_some() && paused < newer, "{stdout}");
-    let refused = "it wakes up and writes 100: stale fencing token: ";
+    let refused = "the paused holder resumes, and is rejected: stale fencing token: ";
     assert!(third.starts_with(refused), "{stdout}");
+    assert_eq!(
+        fourth,
+        "the newer holder charges; the customer has paid 100"
+    );
 }
 
 /// Redlock by hand and the real client exclude each other.

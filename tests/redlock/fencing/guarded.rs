@@ -5,8 +5,8 @@ use crate::fixture::SOON;
 use quorumlock::guarded::{self, Proof, Refused};
 use quorumlock::{Fence, Redlock};
 use quorumlock_masters::{Fleet, Server};
-use redis::Value;
 use redis::aio::MultiplexedConnection;
+use redis::{Cmd, Value};
 
 async fn connect_store(server: &Server) -> MultiplexedConnection {
     let client = redis::Client::open(server.url()).unwrap();
@@ -53,6 +53,44 @@ async fn a_holder_that_was_overtaken_is_refused() {
         .await
         .unwrap();
     assert_eq!(server.get("balance").unwrap(), b"5");
+}
+
+/// A paused holder resumes between its successor's read and write.
+#[tokio::test]
+async fn a_late_write_charges_twice_unless_the_read_is_guarded() {
+    let (masters, server) = (Fleet::start(3), Server::start());
+    let redlock = Redlock::connect(masters.urls()).await.unwrap();
+    let mut store = connect_store(&server).await;
+
+    for (payment, is_read_guarded, charges) in [("plain", false, b"2"), ("guarded", true, b"1")] {
+        let record = guarded::record_of(payment);
+        let (read, charge) = (Cmd::get(payment), Cmd::incr(payment, 1));
+        let is_unpaid = async |store: &mut MultiplexedConnection, proof: &Proof| {
+            let charged = if is_read_guarded {
+                guarded::apply(store, proof, &record, &read).await.unwrap()
+            } else {
+                read.query_async(store).await.unwrap()
+            };
+            charged == Value::Nil
+        };
+
+        let paused = acquire_fenced(redlock.lock(payment).ttl(ms(500)).without_watchdog()).await;
+        let stale = paused.proof().unwrap();
+        assert!(is_unpaid(&mut store, &stale).await, "{payment}");
+        paused.lost().await;
+
+        let successor = acquire_fenced(redlock.lock(payment)).await;
+        let fresh = successor.proof().unwrap();
+        assert!(is_unpaid(&mut store, &fresh).await, "{payment}");
+
+        let late = guarded::apply(&mut store, &stale, &record, &charge).await;
+        let is_rejected = late.is_err_and(|refused| refused.is_stale());
+        assert_eq!(is_rejected, is_read_guarded, "{payment}");
+
+        let timely = guarded::apply(&mut store, &fresh, &record, &charge).await;
+        timely.unwrap();
+        assert_eq!(server.get(payment).unwrap(), charges, "{payment}");
+    }
 }
 
 /// Each row has the proof of a first write, that of a second, and whether the second is accepted.
@@ -116,7 +154,7 @@ async fn any_command_of_the_caller_is_guarded() {
     assert_eq!(stale.unwrap_err().seen(), Some(fence(4)));
     assert_eq!(server.get("total").unwrap(), b"7");
 
-    let empty = guarded::apply(&mut store, &proof(4, "c"), "record", &redis::Cmd::new()).await;
+    let empty = guarded::apply(&mut store, &proof(4, "c"), "record", &Cmd::new()).await;
     assert!(matches!(empty, Err(Refused::BadCommand)), "{empty:?}");
 }
 
@@ -180,8 +218,8 @@ async fn after_counters_were_lost_raising_lets_new_holders_in() {
     assert_eq!(server.get("key").unwrap(), b"new");
 }
 
-fn command(line: &str) -> redis::Cmd {
-    let mut cmd = redis::Cmd::new();
+fn command(line: &str) -> Cmd {
+    let mut cmd = Cmd::new();
     cmd.arg(Vec::from_iter(line.split_whitespace()));
     cmd
 }
