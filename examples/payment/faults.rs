@@ -143,15 +143,16 @@ fn paused(round: &Round<'_>) {
     second.begin();
     // Only a lock without a TTL outlasts the pause.
     let lasts = round.strategy == Strategy::NoTtl;
-    let done = second.finish(if lasts {
+    let timeout = if lasts {
         short_ttl(round.strategy) * 2
     } else {
         TIMEOUT
-    });
-    assert_eq!(done, !lasts);
+    };
+    assert_eq!(second.reports(&["at work"], timeout), !lasts);
+
+    // The worst moment to resume: the second worker has read the queue, but not yet written.
     first.resume();
-    assert!(first.finish(TIMEOUT));
-    assert!(done || second.finish(TIMEOUT));
+    assert!(first.finish(TIMEOUT) && second.finish(TIMEOUT));
 }
 
 fn unacknowledged(round: &Round<'_>) {

@@ -16,7 +16,7 @@ pub(crate) enum Strategy {
     /// Deletes the key only if it still holds this worker's token.
     OwnToken,
     Redlock,
-    /// Redlock, with a fencing token that the database checks.
+    /// Redlock, with a fencing token that the database checks before the read and with the write.
     Fence,
     /// The same, with an idempotency key.
     Key,

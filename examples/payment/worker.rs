@@ -73,6 +73,11 @@ async fn work(
     commands: &mut Commands,
 ) {
     let lock = locks.take(&job.payment, ttl, || report("waits")).await;
+    if let Err(refused) = present_token(client, job, &lock).await {
+        assert!(refused.is_stale(), "{refused}");
+        lock.release().await;
+        return report("refused");
+    }
     if ledger::is_acknowledged(client, job).await {
         lock.release().await;
         return report("nothing to do");
@@ -98,6 +103,18 @@ async fn work(
     ledger::acknowledge(client, job).await;
     lock.release().await;
     report("done");
+}
+
+/// Fences off earlier holders, which could otherwise still debit after this worker has read the queue.
+///
+/// That read is outside the transaction of the debit, so the token needs a commit of its own.
+async fn present_token(client: &mut Client, job: &Job, lock: &Lock) -> Result<(), Refused> {
+    let Some(proof) = lock.proof() else {
+        return Ok(());
+    };
+    let transaction = client.transaction().await?;
+    barriers::fence(&transaction, &job.payment, &proof).await?;
+    Ok(transaction.commit().await?)
 }
 
 /// Makes the payment, with the strategy's database checks.
@@ -139,6 +156,7 @@ async fn time(
         ledger::deliver(client, &job).await;
         let begin = now();
         let lock = locks.take(&job.payment, ttl, || ()).await;
+        present_token(client, &job, &lock).await.unwrap();
         assert!(!ledger::is_acknowledged(client, &job).await && lock.is_held());
         debit(strategy, client, &job, &lock).await.unwrap();
         ledger::acknowledge(client, &job).await;
