@@ -5,7 +5,7 @@
 //!
 //! This is for reading; use `quorumlock::Redlock` in production. This client:
 //! - never extends its lock (step 5), and does not stop the work when the validity ends;
-//! - does not retry, reconnect, or start while a master is down;
+//! - does not retry or reconnect;
 //! - leaves keys until their TTL if it is cancelled or a delete fails;
 //! - trusts a master that has restarted or failed over, and has no fencing tokens;
 //! - reads a clock that stops while the host is suspended.
@@ -18,8 +18,8 @@ use quorumlock::quorum::{
     AcquireOutcome, AcquireRound, Drift, ErrorClass, Lease, MAX_TTL, Members, Moment, QuorumConfig,
     Vote, quorum_of,
 };
-use redis::AsyncConnectionConfig;
-use redis::aio::MultiplexedConnection as Master;
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, RedisResult};
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -31,16 +31,13 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const DELETE_IF_OURS: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end";
 
+/// `None` if the master was down or silent at the start. It still counts as one of the masters.
+type Master = Option<MultiplexedConnection>;
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let urls = std::env::var("QUORUMLOCK_MASTERS").map_err(|_| "set QUORUMLOCK_MASTERS")?;
-    let settings = AsyncConnectionConfig::new().set_response_timeout(Some(TIMEOUT));
-    let mut masters = Vec::new();
-    for url in urls.split(',') {
-        let client = redis::Client::open(url)?;
-        let connection = client.get_multiplexed_async_connection_with_config(&settings);
-        masters.push(connection.await?);
-    }
+    let masters = connect(&urls).await?;
     let all = Members::from_iter(0..masters.len());
     let lease = Lease::new(TTL, Drift::default(), MAX_TTL)?;
 
@@ -64,6 +61,25 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
+/// Fails only for an invalid URL.
+async fn connect(urls: &str) -> RedisResult<Vec<Master>> {
+    let settings = AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(TIMEOUT))
+        .set_response_timeout(Some(TIMEOUT));
+
+    let mut masters = Vec::new();
+    for (number, url) in (1..).zip(urls.split(',')) {
+        let client = redis::Client::open(url)?;
+        let connecting = client.get_multiplexed_async_connection_with_config(&settings);
+        let connection = connecting.await;
+        if let Err(error) = &connection {
+            println!("Master {number} cannot vote: {error}");
+        }
+        masters.push(connection.ok());
+    }
+    Ok(masters)
+}
+
 /// Makes one attempt. If it wins, returns its owner token and the quorum that granted it.
 async fn acquire(name: &str, masters: &[Master], lease: &Lease) -> Option<(String, Members)> {
     let config = QuorumConfig {
@@ -76,6 +92,10 @@ async fn acquire(name: &str, masters: &[Master], lease: &Lease) -> Option<(Strin
     let mut round = AcquireRound::begin(&config, lease, Duration::ZERO, None, now());
     let mut votes = FuturesUnordered::new();
     for (index, master) in masters.iter().enumerate() {
+        let Some(master) = master else {
+            round.handle_vote(index, Vote::Failed(ErrorClass::Transient), now());
+            continue;
+        };
         let vote = set_if_absent(master.clone(), &token, lease);
         votes.push(async move { (index, vote.await) });
         round.handle_sent(index);
@@ -106,7 +126,7 @@ async fn acquire(name: &str, masters: &[Master], lease: &Lease) -> Option<(Strin
     None
 }
 
-async fn set_if_absent(mut master: Master, token: &str, lease: &Lease) -> Vote {
+async fn set_if_absent(mut master: MultiplexedConnection, token: &str, lease: &Lease) -> Vote {
     let mut set = redis::cmd("SET");
     set.arg(&[KEY, token, "NX", "PX"]).arg(lease.ttl_ms());
     match set.query_async::<Option<String>>(&mut master).await {
@@ -124,7 +144,10 @@ async fn delete(masters: &[Master], targets: Members, token: &str) -> usize {
     eval.arg(DELETE_IF_OURS).arg(1).arg(KEY).arg(token);
 
     let delete_on = async |index: usize| {
-        let reply = eval.query_async(&mut masters[index].clone()).await;
+        let Some(mut master) = masters[index].clone() else {
+            return false;
+        };
+        let reply = eval.query_async(&mut master).await;
         matches!(reply, Ok(redis::Value::Int(1)))
     };
     let replies = join_all(targets.iter().map(delete_on)).await;

@@ -146,7 +146,7 @@ fn fenced() {
 mod algorithm {
     use crate::fixture::{GENEROUS, connect_all_with, patient, prolong};
     use quorumlock::Released;
-    use quorumlock_masters::Fleet;
+    use quorumlock_masters::{Fleet, Server};
     use std::io::{BufRead, BufReader};
     use std::process::{Command, Stdio};
 
@@ -191,6 +191,46 @@ mod algorithm {
         assert!(example.wait().unwrap().success());
         fleet.assert_no_key(KEY, GENEROUS);
         drop(redlock.lock(KEY).try_acquire().await.unwrap());
+    }
+
+    /// Runs the example to its end, after `fault` has hit the first `count` of five masters.
+    fn output_without(count: usize, fault: fn(&Server)) -> String {
+        let fleet = Fleet::start(5);
+        fleet.iter().take(count).for_each(fault);
+
+        let output = example_on(&fleet).output().unwrap();
+
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{errors}");
+        assert!(fleet.iter().skip(count).all(|master| !master.exists(KEY)));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    fn assert_locks_without_one_master(fault: fn(&Server)) {
+        let stdout = output_without(1, fault);
+        let [absent, alice, bob, _prompt, release] = Vec::from_iter(stdout.lines())[..] else {
+            panic!("{stdout}");
+        };
+        assert!(absent.starts_with("Master 1 cannot vote: "), "{stdout}");
+        assert!(alice.starts_with("Alice holds the lock for "), "{stdout}");
+        assert_eq!(bob, "Bob has no lock (Refused); keys rolled back: 1");
+        assert_eq!(release, "Alice has released the lock");
+    }
+
+    #[test]
+    fn locks_while_one_master_is_down() {
+        assert_locks_without_one_master(Server::kill);
+    }
+
+    #[test]
+    fn locks_while_one_master_is_stopped() {
+        assert_locks_without_one_master(Server::pause);
+    }
+
+    #[test]
+    fn counts_absent_masters_towards_the_size_of_the_quorum() {
+        let stdout = output_without(3, Server::kill);
+        assert!(stdout.contains("Alice has no lock (Refused)"), "{stdout}");
     }
 
     #[tokio::test]
