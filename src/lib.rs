@@ -20,9 +20,10 @@
 //! }
 //! ```
 //!
-//! The lock is held while a majority of the masters (a *quorum*) stores its random *owner token*
-//! under the resource's key. It is extended while the work runs, and expires after its TTL if the
-//! holder crashes. If it cannot be extended, the work is cancelled before the lock expires.
+//! A client gets the lock when a majority of the masters (a *quorum*) has stored its random *owner
+//! token* under the resource's key. It holds the lock until its *validity* ends, shortly before the
+//! TTL, or until it releases the lock or learns of a loss. The lock is extended while the work runs,
+//! and expires if the holder crashes. If it cannot be extended, the work is cancelled before then.
 //!
 //! # Overview
 //! Five types are enough to begin with:

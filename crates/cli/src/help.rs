@@ -6,9 +6,10 @@ pub(crate) const ABOUT: &str = "\
 Run jobs under a distributed lock: Redlock over N independent Redis or Valkey
 masters.
 
-A lock is held while a majority of the masters grants it. `quorumlock run` wraps
-a command in a lock; `acquire`, `extend` and `release` are the separate steps,
-for scripts. Write durations as 500ms, 1.5s, 1m30s or 1h.";
+A lock is held from its grant by a majority of the masters until its validity
+ends, or it is released or found lost. `quorumlock run` wraps a command in a
+lock; `acquire`, `extend` and `release` are the separate steps, for scripts.
+Write durations as 500ms, 1.5s, 1m30s or 1h.";
 
 /// A macro, because `concat!` accepts only literals.
 macro_rules! top_examples {
