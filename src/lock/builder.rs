@@ -172,6 +172,9 @@ impl Builder {
     ///
     /// The default is 10,000 (1%), as in other Redlock clients; 2 ms are always added. A higher
     /// value shortens every validity. A lower one assumes closer client and server clock rates.
+    ///
+    /// Slewing counts as drift, on masters and clients. chrony slews at up to 8.3% unless its
+    /// `maxslewrate` is lowered.
     pub fn drift_ppm(mut self, ppm: u32) -> Self {
         self.drift_ppm = ppm;
         self

@@ -63,7 +63,7 @@ pub(super) fn clocks(deployment: &Deployment) -> Vec<Finding> {
             show(by),
             on(deployment, &[index])
         );
-        let fix = "Run a time service (chrony, systemd-timesyncd) that slews instead of stepping. Do not set the clock manually while locks are held.";
+        let fix = "Run a time service that slews instead of stepping, such as chrony. Set its `maxslewrate 1000` on masters and clients, since the default of 8.3% exceeds the drift allowance. Do not set the clock manually while locks are held.";
         findings.push(if by >= deployment.max_ttl {
             let why = "If the clock is stepped to the correct time, every lock there expires immediately, or that much too late.";
             Finding::danger("clocks", &[index], what).with_advice(why, fix)
@@ -121,7 +121,7 @@ fn rate(
     );
     Some(Finding::danger("clocks", &[index], what).with_advice(
         "Locks expire earlier or later than their holders expect; the drift allowance covers only 1%.",
-        "Run doctor again in case the clock was being adjusted. Otherwise check the host's clock source or hypervisor.",
+        "Run doctor again in case the clock was being adjusted. With chrony, set `maxslewrate 1000` on that master and this host. Otherwise check the clock source or hypervisor.",
     ))
 }
 
