@@ -1,8 +1,11 @@
-//! Writes to your own Redis or Valkey server that reject a stale lock holder.
+//! Reads and writes on your own Redis or Valkey server that reject a stale lock holder.
 //!
 //! An expiring lock cannot stop a holder that is paused between checking the lock and writing. The
 //! resource can, by storing the highest fencing token that it has seen and rejecting lower ones.
-//! This module runs that check and the write in one script. The lock's masters are not involved.
+//! This module runs that check and a command in one script. The lock's masters are not involved.
+//!
+//! **Guard the read that decides a write, too.** An earlier holder is accepted until the server has
+//! seen your token. After a plain `GET` it could still charge, and you would then charge again.
 //!
 //! ```no_run
 //! # async fn example(
@@ -10,22 +13,30 @@
 //! #     mut server: redis::aio::MultiplexedConnection,
 //! # ) -> Result<(), Box<dyn std::error::Error>> {
 //! use quorumlock::guarded;
-//! let guard = redlock.lock("account:7").fenced().acquire().await?;
+//! use quorumlock::redis::{Cmd, Value};
+//!
+//! let guard = redlock.lock("payment:4821").fenced().acquire().await?;
 //! let proof = guard.proof().ok_or("not fenced")?;
-//! guarded::set(&mut server, &proof, "account:7:balance", "100").await?;
+//! let key = "payment:4821:charged";
+//! let record = guarded::record_of(key);
+//!
+//! let charged = guarded::apply(&mut server, &proof, &record, &Cmd::get(key)).await?;
+//! if charged == Value::Nil {
+//!     guarded::apply(&mut server, &proof, &record, &Cmd::incr(key, 100)).await?;
+//! }
 //! guard.release().await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
 //! A *record* is stored next to the data: a hash with the last accepted fencing token, owner token
-//! and resource name.
+//! and resource name. The read and the write must use the same record.
 //!
 //! Invariants:
-//! 1. A write needs a higher fencing token than the record's, or an equal one with the same owner
+//! 1. A command needs a higher fencing token than the record's, or an equal one with the same owner
 //!    token. Two holders that were issued the same fencing token therefore cannot interleave.
-//! 2. The record is written before the data, so earlier holders are fenced off even if the command
-//!    fails.
+//! 2. The record is written before the command runs, so earlier holders are fenced off even if it
+//!    only reads, or fails.
 //! 3. The script declares the command's keys as well as the record. While a cluster migrates their
 //!    slot, it therefore answers `TRYAGAIN` or `ASK` instead of running on the wrong node.
 //!
@@ -211,7 +222,8 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 
 /// Sets a key to a value, unless the holder is stale.
 ///
-/// The record is [`record_of`] the key.
+/// The record is [`record_of`] the key. If the value depends on a read, make that read with
+/// [`apply`] and this record.
 ///
 /// # Errors
 /// See [`Refused`]. After a timeout or connection error, the write may have happened.
@@ -230,6 +242,9 @@ pub async fn set<C: ConnectionLike>(
 }
 
 /// Runs a command and returns its reply, unless the holder is stale.
+///
+/// The command may be a read. Any read that decides a write should go through here, since it fences
+/// off the earlier holders that could still change what was read.
 ///
 /// Use the same `record` key for all data that one resource protects. Lua limits the command to a
 /// few thousand arguments. The ACL user needs `EVAL`, `HMGET`, `HSET` and the command itself.

@@ -45,7 +45,7 @@
 //! - [`Holder`] says who has a lock, and [`Election`] elects a leader.
 //! - [`blocking`] is this client for synchronous code.
 //! - [`any`] is one interface over these locks and those in PostgreSQL.
-//! - [`guarded`] has writes that reject a stale holder.
+//! - [`guarded`] has reads and writes that reject a stale holder.
 //! - [`quorum`] has the algorithm itself, as state machines without I/O.
 //!
 //! # Guarantees and limits
@@ -60,7 +60,8 @@
 //!
 //! No expiring lock can stop a holder that is paused between checking the lock and writing. If that
 //! must never cause a stale write, the resource has to check too: a [fenced](Lock::fenced) lock
-//! provides a fencing token, and [`guarded`] checks it in Redis.
+//! provides a fencing token, and [`guarded`] checks it in Redis. Present the token before you read
+//! what decides a write, and with every write.
 //!
 //! # Features
 //! | feature | adds |

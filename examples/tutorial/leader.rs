@@ -23,7 +23,8 @@ async fn mail(held: Held, rounds: u32) {
     let term = held.fence().map_or(0, |fence| fence.number());
     println!("leader, number {term}");
     for _ in 0..rounds {
-        // Send the fencing token with each write, so that a stale leader is rejected.
+        // Present the fencing token when you read what is unsent, and with each write. A stale
+        // leader is rejected only once the receiver has seen the new token.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -37,7 +37,7 @@ impl Guard {
     }
 
     /// The first resource's name, fencing token and owner token, for a
-    /// [guarded write](crate::guarded).
+    /// [guarded read or write](crate::guarded).
     pub fn proof(&self) -> Option<Proof> {
         self.view.proof()
     }

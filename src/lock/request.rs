@@ -225,7 +225,8 @@ impl Lock {
     ///
     /// The token is greater than all earlier ones for that resource, unless too many masters have
     /// [lost their counters](Guard::fence_may_repeat). So the resource can reject stale holders; see
-    /// [`Guard::fence`] and [`guarded`](crate::guarded).
+    /// [`Guard::fence`] and [`guarded`](crate::guarded). Present the token before you read what
+    /// decides a write, and with every write.
     ///
     /// It costs a second round trip only if the masters' counters differ. Each fenced resource leaves
     /// a counter on each master, which is permanent unless fencing storage is bounded.

@@ -219,8 +219,10 @@ pub async fn install(client: &mut Client) -> Result<(), Refused> {
 
 /// Rejects a stale holder, and blocks other holders of `resource` until the transaction ends.
 ///
-/// Call it first: at READ COMMITTED, anything read earlier may be out of date. One proof can serve
-/// many writes and transactions. Rolling back a nested transaction undoes its fence.
+/// Call it before you read what decides the write: until then, an earlier holder can change that.
+/// To read outside the transaction of the write, first call it in another one, and commit that.
+///
+/// One proof can serve many writes and transactions. Rolling back a nested transaction undoes its fence.
 ///
 /// # Errors
 /// - [`Refused::Stale`]: a newer holder has passed the fence.

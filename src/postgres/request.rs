@@ -94,6 +94,8 @@ impl Lock {
     ///
     /// The token exceeds all earlier ones of this cluster, even across a crash. Restoring a backup
     /// or promoting a lagging standby can repeat tokens.
+    ///
+    /// [Present it](super::barriers::fence) before you read what decides a write, and with every write.
     pub fn fenced(mut self) -> Self {
         self.0.fenced = true;
         self

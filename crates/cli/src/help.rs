@@ -99,6 +99,12 @@ When the lock is lost:
   before the release. The status is 76 if the release finds, within the
   validity, that the lock was taken.
 
+Fencing:
+  With --fenced, COMMAND should present QUORUMLOCK_FENCE and QUORUMLOCK_TOKEN to
+  its database before it reads what decides a write, and with every write. The
+  database can reject an earlier holder only once it has seen the newer token.
+  See docs/fencing.md in the manual.
+
 When COMMAND exits:
   Background processes get the grace period to finish, still under the lock.
   Then they get TERM, and KILL after another grace period, and are named on
@@ -154,6 +160,9 @@ of this command, which exits at once, so name your job with --label.
 Prints shell assignments: token=…, validity_ms=… (how long the lock is safe to
 rely on) and, with --fenced, fence=…. On failure, standard output is empty and
 `eval` would succeed, so check the exit status first, as in the example.
+
+Present the fencing token to your database before you read what decides a write,
+and with every write.
 
 With --json: {resource, token, validity_ms, grants}. --fenced adds fence and
 fence_may_repeat (true if masters lost data, so it may be a duplicate).

@@ -5,7 +5,8 @@
         charge(fence=held.fence)
 
 A native thread extends the lock, so it stays held while the GIL or the event loop is blocked. A
-paused process can still lose it, so let the database check the fencing token where that matters.
+paused process can still lose it, so let the database check the fencing token where that matters:
+before you read what decides a write, and with every write.
 
 See also the modules `barriers` (PostgreSQL), `compat` (redis-py's interface) and `testing`.
 """

@@ -55,7 +55,10 @@ class Held(Generic[Fence]):
 
     @property
     def fence(self) -> Fence:
-        """The fencing token of the first resource, if the lock is fenced."""
+        """The fencing token of the first resource, if the lock is fenced.
+
+        Present it to the resource before you read what decides a write, and with every write.
+        """
         return cast(Fence, next(iter(self.fences.values()), None))
 
     @property

@@ -1,7 +1,7 @@
 """The fencing check and idempotency keys, in the transaction of a PostgreSQL connection.
 
     with redlock.lock("account:7", fenced=True) as held, db.transaction():
-        barriers.fence(db, held)
+        barriers.fence(db, held)  # before anything is read
         if barriers.once(db, "payment:4821", "7 pays 100").first:
             db.execute("UPDATE accounts SET balance = balance - 100 WHERE id = 7")
 
@@ -96,7 +96,7 @@ async def install_async(db: object) -> None:
 def fence(db: object, held: Held, *, namespace: str = "") -> None:
     """Raises `StaleFence` if a later holder has passed. Blocks others until the transaction ends.
 
-    Call it first: anything read earlier may be out of date.
+    Call it before you read what decides the write: until then, an earlier holder can change that.
 
     The check ignores the client's prefix. Services that share a database, and lock the same name
     under different prefixes or on different masters, each need a `namespace` of their own.
