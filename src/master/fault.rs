@@ -187,6 +187,9 @@ pub struct Fault {
     cause: Option<QuarantineCause>,
     /// It is not admitted only because the client is still reading the markers.
     is_pending: bool,
+    /// PostgreSQL refused the login with SQLSTATE 53300, `too_many_connections`.
+    #[cfg(feature = "postgres")]
+    pub(crate) is_server_full: bool,
     detail: Option<Arc<str>>,
     source: Option<Arc<redis::RedisError>>,
 }
@@ -197,6 +200,8 @@ impl Fault {
             kind,
             cause: None,
             is_pending: false,
+            #[cfg(feature = "postgres")]
+            is_server_full: false,
             detail: None,
             source: None,
         }
@@ -247,11 +252,9 @@ impl Fault {
         };
 
         Self {
-            kind,
-            cause: None,
-            is_pending: false,
             detail: Some(Arc::from(detail)),
             source: Some(Arc::new(error)),
+            ..Self::new(kind)
         }
     }
 

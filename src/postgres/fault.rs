@@ -100,7 +100,10 @@ pub(super) fn from_postgres(error: tokio_postgres::Error) -> Fault {
             .find_map(|cause| cause.downcast_ref())
             .map_or(FaultKind::Protocol, io_kind),
     };
-    Fault::with_detail(kind, text)
+
+    let mut fault = Fault::with_detail(kind, text);
+    fault.is_server_full = error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS);
+    fault
 }
 
 /// As [`from_postgres`], for a statement under our own `statement_timeout`.

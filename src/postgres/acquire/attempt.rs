@@ -239,9 +239,7 @@ impl Acquisition<'_> {
             has_stayed = match self.may_stay(session, is_wanted).await {
                 Err(fault) if fault.kind() == FaultKind::NoPermission => false,
                 // A full server says nothing about the waiting session, which keeps an ordinary limit.
-                Err(fault) if fault.to_string().contains("53300") => {
-                    !is_needed && lasted < STATEMENT_WAIT[1]
-                }
+                Err(fault) if fault.is_server_full => !is_needed && lasted < STATEMENT_WAIT[1],
                 result => result?,
             };
             if !has_stayed {
