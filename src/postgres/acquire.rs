@@ -9,7 +9,7 @@ use super::key::{Key, LABEL_PREFIX, LockId, ServerKey};
 use super::locked;
 use super::periods::Lookups;
 use super::places::{Place, Successor};
-use super::pool::Pool;
+use super::pool::{FirstTry, Pool};
 use super::session::RESPONSE_TIMEOUT;
 use crate::answer::Answer;
 use crate::error::{Blocker, Error};
@@ -35,7 +35,10 @@ const TURN_PATIENCE: Duration = Duration::from_secs(10);
 /// How long before its deadline a request stops queueing for a connection, and opens one.
 const CONNECT_MARGIN: Duration = Duration::from_secs(1);
 /// The range of pauses between the tries of a waiter that may not block a connection.
-const POLL_INTERVAL: [Duration; 2] = [Duration::from_millis(25), Duration::from_secs(1)];
+const POLL_INTERVAL: Bounds = Bounds {
+    min: Duration::from_millis(25),
+    max: Duration::from_secs(1),
+};
 /// Time past the deadline for the last response and for identifying the holder.
 const GRACE: Duration = Duration::from_millis(250);
 /// How long a reader waits beside its handle's read lock before a warning.
@@ -43,6 +46,19 @@ const NESTED_READ_PATIENCE: Duration = Duration::from_secs(5);
 /// Why the server denies a read lock to a handle that has one. Only the first lock's session could pass the writer.
 const NESTED_READ: &str = "this reader is behind a writer, which waits for a read lock of this handle; \
     if the caller holds that lock, reuse its guard instead of locking again";
+
+/// The limits of a span that grows with the wait.
+#[derive(Clone, Copy)]
+struct Bounds {
+    min: Duration,
+    max: Duration,
+}
+
+impl Bounds {
+    fn clamp(self, span: Duration) -> Duration {
+        span.clamp(self.min, self.max)
+    }
+}
 
 /// The options of a [`Lock`](super::Lock).
 #[derive(Clone, Debug)]
@@ -225,7 +241,7 @@ impl<'a> Acquisition<'a> {
                 sleep(backoff.min(self.time_left())).await;
                 retries += 1;
             }
-            let pause = (self.waited() / 4).clamp(POLL_INTERVAL[0], POLL_INTERVAL[1]);
+            let pause = POLL_INTERVAL.clamp(self.waited() / 4);
             let place = timeout(pause.min(self.time_left()), &mut next_place).await;
             if place.is_ok() {
                 waiter.handle_placed(clock::now());
@@ -291,8 +307,13 @@ impl<'a> Acquisition<'a> {
         // A nested request must not wait for a turn that is behind it in the queue for a connection.
         let is_nested = self.pending.nesting.depth > 0;
         let enter = |is_urgent| {
-            let kind = [shared, self.request.fenced, is_nested, is_urgent];
-            pool.first_tries.enter((self.key.id, kind))
+            pool.first_tries.enter(FirstTry {
+                id: self.key.id,
+                shared,
+                fenced: self.request.fenced,
+                is_nested,
+                is_urgent,
+            })
         };
         let patience = self.patience();
         // Those ahead may have more time to queue for a connection, or may no longer be polled.

@@ -45,14 +45,25 @@ type Checkout = Result<(Arc<Session>, bool), Fault>;
 /// A held lock: its key, whether it is shared, and its number within the handle.
 pub(super) type Registration = (LockId, bool, u64);
 
+/// What simultaneous first tries must have in common to take turns and share an answer.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FirstTry {
+    pub(super) id: LockId,
+    pub(super) shared: bool,
+    pub(super) fenced: bool,
+    pub(super) is_nested: bool,
+    /// It has run out of patience, and passes the tries that have not.
+    pub(super) is_urgent: bool,
+}
+
 pub(super) struct Pool {
     pub(super) address: Arc<str>,
     pub(super) prefix: Vec<u8>,
     pub(super) tokens: Tokens,
     /// The requests that wait for a lock. Only the head waits on the server, and publishes its answers.
     pub(super) queues: WaitQueues<LockId, (Moment, Answer)>,
-    /// The first tries at a lock, by `[shared, fenced, nested, urgent]`, with the latest answer and when it was true.
-    pub(super) first_tries: WaitQueues<(LockId, [bool; 4]), (Moment, Answer)>,
+    /// The first tries at a lock, with the latest answer and when it was true.
+    pub(super) first_tries: WaitQueues<FirstTry, (Moment, Answer)>,
     /// The lookups of a lock's holders, with the latest result and when it arrived.
     lookups: WaitQueues<LockId, (Moment, Vec<Holder>)>,
     pub(super) telemetry: Arc<Telemetry>,

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an attempt that fails or is cancelled leaves no lock on the server.
 
-use super::{Acquisition, GRACE, MAX_TTL, Yielded};
+use super::{Acquisition, Bounds, GRACE, MAX_TTL, Yielded};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{bad_setting, with_timeout};
 use crate::postgres::fence;
@@ -25,13 +25,19 @@ use tokio::time::{sleep, timeout};
 /// The minimum and maximum time that one statement waits for the lock. In between, it waits as long as
 /// the acquisition has lasted so far. A long statement's snapshot blocks `VACUUM` and
 /// `CREATE INDEX CONCURRENTLY`, but ending it forfeits the position in the server's queue.
-const STATEMENT_WAIT: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+const STATEMENT_WAIT: Bounds = Bounds {
+    min: Duration::from_secs(1),
+    max: Duration::from_secs(60),
+};
 /// The same for a writer behind readers, whose position is all that keeps later readers out.
-const WRITER_WAIT: [Duration; 2] = [Duration::from_secs(600), Duration::from_secs(86_400)];
+const WRITER_WAIT: Bounds = Bounds {
+    min: Duration::from_secs(600),
+    max: Duration::from_secs(86_400),
+};
 /// The longest time between two looks of such a writer, each of which takes a connection.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// When a waiter starts to make room for others: just after its first statement would have ended.
-const LONG_WAIT: Duration = STATEMENT_WAIT[0].saturating_add(GRACE);
+const LONG_WAIT: Duration = STATEMENT_WAIT.min.saturating_add(GRACE);
 
 impl Acquisition<'_> {
     /// Requests the lock in a pooled session, and in a new one if that turns out to be dead.
@@ -188,8 +194,7 @@ impl Acquisition<'_> {
     }
 
     async fn wait_on_server(&self, session: &Session) -> Result<Locked, Fault> {
-        let within =
-            |[min, max]: [Duration; 2]| self.waited().clamp(min, max).min(self.time_left());
+        let within = |bounds: Bounds| bounds.clamp(self.waited()).min(self.time_left());
         let (limit, behind_readers) = (within(STATEMENT_WAIT), within(WRITER_WAIT));
         let behind_readers =
             Some(behind_readers).filter(|longer| *longer > limit && !self.request.shared);
@@ -223,7 +228,12 @@ impl Acquisition<'_> {
         let mut next_look = writer_limit.map_or(Moment::MAX, |limit| began.plus(limit + GRACE));
         let mut has_stayed = false;
         loop {
-            sleep(if has_stayed { STATEMENT_WAIT[0] } else { GRACE }).await;
+            sleep(if has_stayed {
+                STATEMENT_WAIT.min
+            } else {
+                GRACE
+            })
+            .await;
             let now = clock::now();
             let lasted = now.since(began);
             let successor = match !has_stayed && self.waited() >= LONG_WAIT {
@@ -239,7 +249,7 @@ impl Acquisition<'_> {
             has_stayed = match self.may_stay(session, is_wanted).await {
                 Err(fault) if fault.kind() == FaultKind::NoPermission => false,
                 // A full server says nothing about the waiting session, which keeps an ordinary limit.
-                Err(fault) if fault.is_server_full => !is_needed && lasted < STATEMENT_WAIT[1],
+                Err(fault) if fault.is_server_full => !is_needed && lasted < STATEMENT_WAIT.max,
                 result => result?,
             };
             if !has_stayed {
