@@ -256,15 +256,7 @@ impl<'a> Acquisition<'a> {
                     return Ok(guard);
                 }
                 Err(answer) if ends_the_wait(&answer) => return Err(answer),
-                // A timeout caused by our own deadline says less than the failure before it. It also
-                // says less than a denial, unless the server had time to answer.
-                Err(Answer::Failed(fault))
-                    if self.is_cut_short(&fault)
-                        && match last {
-                            Answer::Failed(_) => true,
-                            Answer::Denied => !had_time,
-                            Answer::Granted | Answer::Unanswered => false,
-                        } => {}
+                Err(Answer::Failed(fault)) if self.says_less(&fault, &last, had_time) => {}
                 Err(answer @ (Answer::Denied | Answer::Failed(_))) => {
                     entry.publish((clock::now(), answer.clone()));
                     last = answer;
@@ -363,6 +355,22 @@ impl<'a> Acquisition<'a> {
     fn is_cut_short(&self, fault: &Fault) -> bool {
         self.time_left().is_zero()
             && matches!(fault.kind(), FaultKind::Timeout | FaultKind::Unresponsive)
+    }
+
+    /// Whether `fault` is less informative than the `earlier` answer.
+    ///
+    /// A timeout caused by our own deadline says less than the failure before it. It also says less
+    /// than a denial, unless the server had time to answer.
+    fn says_less(&self, fault: &Fault, earlier: &Answer, had_time: bool) -> bool {
+        if !self.is_cut_short(fault) {
+            return false;
+        }
+
+        match earlier {
+            Answer::Failed(_) => true,
+            Answer::Denied => !had_time,
+            Answer::Granted | Answer::Unanswered => false,
+        }
     }
 
     /// Whether this handle holds the lock in a way that conflicts with the request.
