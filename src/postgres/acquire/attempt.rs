@@ -224,9 +224,10 @@ impl Acquisition<'_> {
         session: &Session,
         writer_limit: Option<Duration>,
     ) -> Result<(), Fault> {
-        let (began, limit) = (clock::now(), &self.pool.limit);
+        let began = clock::now();
         let mut next_look = writer_limit.map_or(Moment::MAX, |limit| began.plus(limit + GRACE));
         let mut has_stayed = false;
+
         loop {
             sleep(if has_stayed {
                 STATEMENT_WAIT.min
@@ -236,15 +237,19 @@ impl Acquisition<'_> {
             .await;
             let now = clock::now();
             let lasted = now.since(began);
+
+            // A writer that was allowed to stay keeps its place, so no successor is sought for it.
             let successor = match !has_stayed && self.waited() >= LONG_WAIT {
                 true => self.find_successor().await,
                 false => None,
             };
-            let is_needed = lasted >= LONG_WAIT && limit.has_queue();
+            let is_needed = lasted >= LONG_WAIT && self.pool.limit.has_queue();
             let is_wanted = is_needed || successor.is_some();
             if now < next_look && !is_wanted {
                 continue;
             }
+
+            // Leaving would let later readers pass a writer, so first look at what it waits for.
             next_look = now.plus(LOOK_EVERY.min(lasted / 2));
             has_stayed = match self.may_stay(session, is_wanted).await {
                 Err(fault) if fault.kind() == FaultKind::NoPermission => false,
@@ -252,6 +257,8 @@ impl Acquisition<'_> {
                 Err(fault) if fault.is_server_full => !is_needed && lasted < STATEMENT_WAIT.max,
                 result => result?,
             };
+
+            // `pass_on` hands over what was given up, once the statement has been cancelled.
             if !has_stayed {
                 *locked(&self.yielded) = match successor {
                     Some(successor) => Some(Yielded::Place(successor)),
