@@ -375,7 +375,7 @@ impl<'a> Acquisition<'a> {
 
     /// Whether this handle holds the lock in a way that conflicts with the request.
     fn is_own(&self) -> bool {
-        self.pool.blocks(self.key.id, self.request.shared)
+        self.pool.registry.blocks(self.key.id, self.request.shared)
     }
 
     /// Makes and records one attempt, which waits in the server's queue if `blocking`.
@@ -448,7 +448,7 @@ impl<'a> Acquisition<'a> {
         if self.is_own() {
             error = error.by_this_handle();
         }
-        if self.request.shared && self.pool.reads(self.key.id) {
+        if self.request.shared && self.pool.registry.reads(self.key.id) {
             error = error.with_notes(&[NESTED_READ]);
         }
         let holders = async { Ok(self.pool.recent_holders(self.key.id).await) };
@@ -541,7 +541,7 @@ async fn warn_of_nested_read(request: &Request, id: LockId, first: Answer) -> In
         sleep(NESTED_READ_PATIENCE).await;
         let published = pool.queues.join(id).inherited();
         let latest = published.as_ref().map_or(&first, |(_, answer)| answer);
-        if matches!(latest, Answer::Denied) && pool.reads(id) {
+        if matches!(latest, Answer::Denied) && pool.registry.reads(id) {
             #[cfg(feature = "tracing")]
             tracing::warn!(target: "quorumlock", "still waiting for \"{}\": {NESTED_READ}", request.key);
             return pending().await;

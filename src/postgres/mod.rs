@@ -67,6 +67,7 @@ mod places;
 mod pool;
 mod quarantine;
 mod queue;
+mod registry;
 mod request;
 mod session;
 mod state;

@@ -11,8 +11,8 @@ use super::limit::{Limit, Slot};
 use super::locked;
 use super::logins::Logins;
 use super::queue::WaitQueues;
+use super::registry::Registry;
 use super::session::{Holder, Path, RESPONSE_TIMEOUT, Session};
-use super::state::LockState;
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Fault, FaultKind, Keys};
@@ -21,7 +21,6 @@ use crate::sys::random::Tokens;
 use crate::sys::{OwnThread, clock, process};
 use crate::telemetry::{MasterHealth, Telemetry};
 use futures_util::FutureExt;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,9 +40,6 @@ const INITIAL_LIMIT: usize = 8;
 
 /// A session that holds no lock, and whether it is a reused one.
 type Checkout = Result<(Arc<Session>, bool), Fault>;
-
-/// A held lock: its key, whether it is shared, and its number within the handle.
-pub(super) type Registration = (LockId, bool, u64);
 
 /// What simultaneous first tries must have in common to take turns and share an answer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,8 +63,7 @@ pub(super) struct Pool {
     /// The lookups of a lock's holders, with the latest result and when it arrived.
     lookups: WaitQueues<LockId, (Moment, Vec<Holder>)>,
     pub(super) telemetry: Arc<Telemetry>,
-    /// This handle's locks. The value is present until the watchdog starts.
-    pub(super) holding: Mutex<BTreeMap<Registration, Option<Arc<LockState>>>>,
+    pub(super) registry: Registry,
     pub(super) callers: Callers,
     pub(super) limit: Arc<Limit>,
     pub(super) has_explicit_limit: bool,
@@ -110,7 +105,7 @@ impl Pool {
             queues: WaitQueues::default(),
             first_tries: WaitQueues::default(),
             lookups: WaitQueues::default(),
-            holding: Mutex::default(),
+            registry: Registry::default(),
             callers: Callers::new(),
             connector: Arc::new(connector),
             limit: Limit::new(limit.unwrap_or(INITIAL_LIMIT)),
@@ -155,18 +150,6 @@ impl Pool {
         was_closed()
     }
 
-    /// Whether a lock of this handle conflicts with such a request.
-    pub(super) fn blocks(&self, id: LockId, shared: bool) -> bool {
-        let conflicting = (id, false, 0)..=(id, !shared, u64::MAX);
-        locked(&self.holding).range(conflicting).next().is_some()
-    }
-
-    /// Whether this handle holds a read lock on `id`.
-    pub(super) fn reads(&self, id: LockId) -> bool {
-        let readers = (id, true, 0)..=(id, true, u64::MAX);
-        locked(&self.holding).range(readers).next().is_some()
-    }
-
     pub(super) fn connect_time(&self) -> Duration {
         locked(&self.connect_time).unwrap_or_default()
     }
@@ -197,9 +180,8 @@ impl Pool {
     }
 
     pub(super) fn start_watchdogs(&self) {
-        for state in locked(&self.holding).values_mut().filter_map(Option::take) {
-            self.spawn(state.watchdog());
-        }
+        self.registry
+            .watch_new(|state| self.spawn(state.watchdog()));
     }
 
     /// Takes in whether the server answered an attempt.

@@ -8,7 +8,7 @@ use super::callers::Caller;
 use super::fault::with_timeout;
 use super::key::LockId;
 use super::locked;
-use super::pool::{Pool, Registration, TICK};
+use super::pool::{Pool, TICK};
 use super::session::{RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
@@ -50,7 +50,7 @@ impl LockState {
         let state = Arc::new(self);
         let pool = &state.pool;
         pool.callers.add_lock(&state.caller, state.trace.number());
-        locked(&pool.holding).insert(state.registration(), Some(Arc::clone(&state)));
+        pool.registry.insert(&state);
         // Checked after registering, so that either this or the pool sees the session end.
         let after_tick = state.current().clone().poll(clock::now().plus(2 * TICK));
         if !matches!(after_tick, HoldAction::WaitUntil(_)) {
@@ -62,12 +62,8 @@ impl LockState {
     /// Idempotent.
     fn unregister(&self) {
         let pool = &self.pool;
-        locked(&pool.holding).remove(&self.registration());
+        pool.registry.remove(self);
         pool.callers.remove_lock(&self.caller, self.trace.number());
-    }
-
-    fn registration(&self) -> Registration {
-        (self.id, self.shared, self.trace.number())
     }
 
     /// The lease, brought up to date with the connection and the clock.

@@ -1,0 +1,51 @@
+//! The locks that a handle holds, and which of them still lack a watchdog.
+//!
+//! Invariant: a lock is handed out for its watchdog at most once.
+
+use super::key::LockId;
+use super::locked;
+use super::state::LockState;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+/// A held lock: its key, whether it is shared, and its number within the handle.
+type Entry = (LockId, bool, u64);
+
+#[derive(Default)]
+pub(super) struct Registry {
+    /// The value is present until the watchdog starts.
+    locks: Mutex<BTreeMap<Entry, Option<Arc<LockState>>>>,
+}
+
+impl Registry {
+    pub(super) fn insert(&self, state: &Arc<LockState>) {
+        locked(&self.locks).insert(entry(state), Some(Arc::clone(state)));
+    }
+
+    /// Idempotent.
+    pub(super) fn remove(&self, state: &LockState) {
+        locked(&self.locks).remove(&entry(state));
+    }
+
+    /// Whether a held lock conflicts with such a request.
+    pub(super) fn blocks(&self, id: LockId, shared: bool) -> bool {
+        let conflicting = (id, false, 0)..=(id, !shared, u64::MAX);
+        locked(&self.locks).range(conflicting).next().is_some()
+    }
+
+    /// Whether a read lock on `id` is held.
+    pub(super) fn reads(&self, id: LockId) -> bool {
+        let readers = (id, true, 0)..=(id, true, u64::MAX);
+        locked(&self.locks).range(readers).next().is_some()
+    }
+
+    /// Passes each lock without a watchdog to `start`, which must not call the registry.
+    pub(super) fn watch_new(&self, start: impl FnMut(Arc<LockState>)) {
+        let mut locks = locked(&self.locks);
+        locks.values_mut().filter_map(Option::take).for_each(start);
+    }
+}
+
+fn entry(state: &LockState) -> Entry {
+    (state.id, state.shared, state.trace.number())
+}
