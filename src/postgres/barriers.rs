@@ -33,6 +33,7 @@
 //! Effects outside the database, such as sending an email, are not covered.
 
 use super::fault::describe;
+use super::primary::on_primary;
 use crate::guarded::Proof;
 use crate::master::Text;
 use crate::quorum::{Fence, Stale};
@@ -212,8 +213,10 @@ fn explained(error: &Error) -> String {
 /// If the future is dropped, either everything or nothing is installed.
 pub async fn install(client: &mut Client) -> Result<(), Refused> {
     let installation = client.transaction().await?;
-    installation.batch_execute(INSTALL_LOCK).await?;
-    installation.batch_execute(SQL).await?;
+    installation
+        .batch_execute(&on_primary(INSTALL_LOCK))
+        .await?;
+    installation.batch_execute(&on_primary(SQL)).await?;
     Ok(installation.commit().await?)
 }
 
@@ -275,7 +278,8 @@ pub async fn fence_in(
         (&proof.token(), Type::TEXT),
         (&namespace, Type::TEXT),
     ];
-    let fenced = transaction.query_typed(statement, &arguments[..count]);
+    let statement = on_primary(statement);
+    let fenced = transaction.query_typed(&statement, &arguments[..count]);
     fenced.await.map(drop).map_err(call_failed)
 }
 
@@ -336,7 +340,7 @@ async fn claim(
 ) -> Result<Once, Refused> {
     let row = transaction
         .query_typed_one(
-            "SELECT first, result FROM quorumlock.once($1, $2, $3)",
+            &on_primary("SELECT first, result FROM quorumlock.once($1, $2, $3)"),
             &[
                 (&key, Type::TEXT),
                 (&payload, Type::TEXT),
@@ -365,7 +369,7 @@ async fn claim(
 pub async fn store(transaction: &Transaction<'_>, key: &str, result: &str) -> Result<(), Refused> {
     transaction
         .query_typed(
-            "SELECT quorumlock.store($1, $2)",
+            &on_primary("SELECT quorumlock.store($1, $2)"),
             &[(&key, Type::TEXT), (&result, Type::TEXT)],
         )
         .await
@@ -386,7 +390,7 @@ pub async fn store(transaction: &Transaction<'_>, key: &str, result: &str) -> Re
 pub async fn forget(client: &Client, age: Duration) -> Result<u64, Refused> {
     let row = client
         .query_typed_one(
-            "SELECT quorumlock.forget(make_interval(secs => $1))",
+            &on_primary("SELECT quorumlock.forget(make_interval(secs => $1))"),
             &[(&age.as_secs_f64(), Type::FLOAT8)],
         )
         .await

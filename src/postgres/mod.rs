@@ -65,6 +65,7 @@ mod logins;
 mod periods;
 mod places;
 mod pool;
+mod primary;
 mod quarantine;
 mod queue;
 mod registry;

@@ -8,6 +8,7 @@ use super::key::{LABEL_PREFIX, LockId, ServerKey};
 use super::libpq::transport::{Connection, Target};
 use super::limit::Slot;
 use super::locked;
+use super::primary::PrimaryClient;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::Moment;
 use futures_util::future::try_join_all;
@@ -35,7 +36,7 @@ const VARIANTS: [(&str, u8); 4] = [
 ];
 
 pub(super) struct Session {
-    pub(super) client: Client,
+    pub(super) client: PrimaryClient,
     /// A duplicate of the connection's socket.
     pub(super) socket: Socket,
     pub(super) target: Target,
@@ -106,7 +107,7 @@ impl Session {
         let ended = watch::Sender::new(None);
         let unreplicated = Arc::new(AtomicBool::new(false));
         Self {
-            client,
+            client: PrimaryClient::new(client),
             socket,
             target,
             pid: 0,

@@ -5,6 +5,7 @@
 
 use super::fault::from_postgres;
 use super::key::Key;
+use super::primary::on_primary;
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
@@ -95,7 +96,7 @@ impl TransactionLock<'_> {
             "SELECT {lock} WHERE current_setting('transaction_isolation') \
              IN ('read committed', 'read uncommitted')"
         );
-        let rows = self.transaction.query_typed(&text, &[]).await;
+        let rows = self.transaction.query_typed(&on_primary(&text), &[]).await;
         let mut rows = rows.map_err(|error| self.refused(error))?;
         rows.pop().ok_or_else(|| {
             Error::configuration(

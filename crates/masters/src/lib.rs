@@ -9,7 +9,7 @@
 //! * [`ClientProcess`]: a client that can be paused and killed;
 //! * [`Relay`]: a TCP proxy that logs requests and can delay, hold or drop traffic;
 //! * [`ScriptedMaster`]: a real server behind a proxy that replaces chosen replies;
-//! * [`Postgres`], [`Database`] and [`PgBouncer`]: a PostgreSQL server and a connection pooler;
+//! * [`Postgres`], [`Database`], [`PgBouncer`] and [`Pgpool`]: a PostgreSQL server and its poolers;
 //! * [`local`]: throwaway masters that outlive the process that started them.
 //!
 //! ```no_run
@@ -60,7 +60,7 @@ pub use lateness::lateness;
 pub use log::Request;
 pub use monitor::Monitor;
 pub use network::Network;
-pub use postgres::{Database, PgBouncer, Postgres, PostgresBuilder, SqlError};
+pub use postgres::{Database, PgBouncer, Pgpool, Postgres, PostgresBuilder, SqlError};
 pub use process::Process;
 pub use program::Flavour;
 pub use relay::{Answer, Close, Connections, Exchange, Relay, Rule};

@@ -14,13 +14,13 @@ use std::time::SystemTime;
 use tokio::task::JoinSet;
 
 /// The day with this number since 1970.
-fn day(number: u64) -> Period {
+pub(crate) fn day(number: u64) -> Period {
     let start = SystemTime::UNIX_EPOCH + secs(number * 86_400);
     Period::at(start, secs(86_400), secs(0)).unwrap()
 }
 
 /// Returns whether the job ran. If it did, its record must be confirmed.
-async fn runs(lock: Lock, period: Period) -> Result<bool, Error> {
+pub(crate) async fn runs(lock: Lock, period: Period) -> Result<bool, Error> {
     let work = async |_| Ok::<_, Infallible>(());
     let Ok(run) = lock.while_held_once(period, work).await?;
     let record_error = run.as_ref().and_then(|run| run.record_error.as_ref());

@@ -1,5 +1,6 @@
 //! Poolers that pass the check of the nonce, because they repeat startup options with `SET`.
 
+mod pgpool;
 mod stand_in;
 
 use crate::pool::hold;
@@ -10,7 +11,7 @@ use stand_in::Mode;
 use tokio::task::JoinSet;
 
 /// The probe's unlock in the server's log. That of a lock is a prepared statement.
-const PROBE: &str = "statement: SELECT pg_advisory_unlock(";
+const PROBE: &str = "statement: /*NO LOAD BALANCE*/ SELECT pg_advisory_unlock(";
 
 fn logging_server() -> Postgres {
     let server = Postgres::builder().setting("log_statement", "all");

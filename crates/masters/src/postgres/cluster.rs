@@ -165,6 +165,30 @@ pub(crate) fn make(programs: &Programs, user: User, folder: &Path) -> Result<(),
     copy(&cached, &data)
 }
 
+/// Puts a copy of the server at `port` at `folder/data`, configured to follow it.
+pub(crate) fn make_standby(
+    programs: &Programs,
+    user: User,
+    folder: &Path,
+    port: u16,
+) -> Result<(), StartError> {
+    let mut command = Command::new(programs.program("pg_basebackup"));
+    user.run(&mut command, folder);
+    let output = command
+        .args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync"])
+        .arg(format!("--dbname=postgres://postgres@127.0.0.1:{port}"))
+        .arg("--pgdata")
+        .arg(folder.join("data"))
+        .env_clear()
+        .stdin(Stdio::null())
+        .output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    Err(StartError::NotReady(format!("pg_basebackup: {printed}")))
+}
+
 /// The cache directory `target/servers`, if an ancestor has a `target` owned by this user.
 fn cache_dir() -> Option<PathBuf> {
     let here = env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);

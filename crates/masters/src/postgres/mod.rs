@@ -8,10 +8,12 @@
 //! Although `fsync` is off, commits survive [`Postgres::kill`] in the page cache.
 
 mod cluster;
+mod pgpool;
 mod pooler;
 mod process_tree;
 mod start;
 
+pub use pgpool::Pgpool;
 pub use pooler::PgBouncer;
 pub use start::PostgresBuilder;
 
@@ -102,6 +104,14 @@ impl Postgres {
             programs: self.config.programs.clone(),
             log: self.config.log.clone(),
         }
+    }
+
+    /// Starts a hot standby that streams from this server, and has its settings.
+    ///
+    /// # Errors
+    /// As [`PostgresBuilder::start`]. This server needs `wal_level=replica` and `max_wal_senders`.
+    pub fn start_standby(&self) -> Result<Self, StartError> {
+        self.config.start_standby()
     }
 
     /// The port, the same after a restart.

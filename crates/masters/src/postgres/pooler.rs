@@ -50,7 +50,7 @@ impl PgBouncer {
         pool_mode: &str,
         settings: &[(&str, &str)],
     ) -> Result<Self, StartError> {
-        let program = find().ok_or(StartError::NoPostgres)?;
+        let program = find("pgbouncer").ok_or(StartError::NoPostgres)?;
         let user = User::find()?;
         let folder = tempfile::Builder::new().prefix("quorumlock-").tempdir()?;
         user.own(folder.path())?;
@@ -104,16 +104,16 @@ impl Drop for PgBouncer {
     }
 }
 
-fn url(port: u16) -> String {
+pub(super) fn url(port: u16) -> String {
     format!("postgres://postgres@127.0.0.1:{port}/postgres")
 }
 
-/// Debian installs it in `/usr/sbin`, which is only on root's `PATH`.
-fn find() -> Option<PathBuf> {
+/// Debian installs poolers in `/usr/sbin`, which is only on root's `PATH`.
+pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         .chain([PathBuf::from("/usr/sbin")])
-        .map(|folder| folder.join("pgbouncer"))
+        .map(|folder| folder.join(program))
         .find(|file| file.is_file())
 }
 

@@ -68,11 +68,19 @@ impl PostgresBuilder {
     /// * the server refused its settings or was not ready within 30 s;
     /// * its directory, data or process could not be created.
     pub fn start(self) -> Result<Postgres, StartError> {
+        self.start_from(cluster::make)
+    }
+
+    /// Starts the server on the data that `make` puts in its directory.
+    fn start_from(
+        self,
+        make: impl FnOnce(&Programs, User, &Path) -> Result<(), StartError>,
+    ) -> Result<Postgres, StartError> {
         let programs = Programs::find()?;
         let user = User::find()?;
         let folder = tempfile::Builder::new().prefix("quorumlock-").tempdir()?;
         user.own(folder.path())?;
-        cluster::make(&programs, user, folder.path())?;
+        make(&programs, user, folder.path())?;
         let mut taken = StartError::PortTaken(self.port.unwrap_or_default());
         // Another program can take a free port before the server binds it, so try several.
         for _ in 0..20 {
@@ -107,6 +115,16 @@ pub(crate) struct LaunchConfig {
 }
 
 impl LaunchConfig {
+    pub(super) fn start_standby(&self) -> Result<Postgres, StartError> {
+        let builder = PostgresBuilder {
+            settings: self.settings.clone(),
+            port: None,
+        };
+        builder.start_from(|programs, user, folder| {
+            cluster::make_standby(programs, user, folder, self.port)
+        })
+    }
+
     /// Writes files into the data directory that only the server may read.
     pub(super) fn write_private_files(&self, files: &[(&str, &str)]) -> io::Result<()> {
         for (name, text) in files {

@@ -1,0 +1,71 @@
+//! Marks statements so that a load balancer sends them to the primary.
+//!
+//! Pgpool-II gives each client a session on the primary and one on a standby, and may send a `SELECT`
+//! to either. A standby grants advisory locks of its own, which exclude nobody on the primary. Pgpool-II
+//! neither balances nor caches a statement that starts with a comment, unless `allow_sql_comments` is on.
+//!
+//! Invariant: every statement of this library starts with that comment. Our own sessions have only a
+//! [`PrimaryClient`], and a statement on the caller's connection passes through [`on_primary`].
+
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{CancelToken, Client, Error, Row, SimpleQueryMessage, Statement};
+
+/// Prefixes `sql` with the comment. Any comment would do, and this one is the customary one.
+pub(super) fn on_primary(sql: &str) -> String {
+    format!("/*NO LOAD BALANCE*/ {sql}")
+}
+
+/// A [`Client`] that cannot send an unmarked statement. Each method queues its request at the first poll.
+pub(super) struct PrimaryClient(Client);
+
+impl PrimaryClient {
+    pub(super) fn new(client: Client) -> Self {
+        Self(client)
+    }
+
+    pub(super) async fn batch_execute(&self, sql: &str) -> Result<(), Error> {
+        self.0.batch_execute(&on_primary(sql)).await
+    }
+
+    pub(super) async fn simple_query(&self, sql: &str) -> Result<Vec<SimpleQueryMessage>, Error> {
+        self.0.simple_query(&on_primary(sql)).await
+    }
+
+    pub(super) async fn query_typed(
+        &self,
+        sql: &str,
+        params: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<Row>, Error> {
+        self.0.query_typed(&on_primary(sql), params).await
+    }
+
+    pub(super) async fn query_typed_one(
+        &self,
+        sql: &str,
+        params: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Row, Error> {
+        self.0.query_typed_one(&on_primary(sql), params).await
+    }
+
+    pub(super) async fn prepare(&self, sql: &str) -> Result<Statement, Error> {
+        self.0.prepare(&on_primary(sql)).await
+    }
+
+    /// Runs a statement from [`prepare`](Self::prepare), which has marked it.
+    pub(super) fn query_one<'a>(
+        &'a self,
+        statement: &'a Statement,
+        params: &'a [&'a (dyn ToSql + Sync)],
+    ) -> impl Future<Output = Result<Row, Error>> {
+        self.0.query_one(statement, params)
+    }
+
+    /// Sends a bare `Sync`. That has no text to mark, and Pgpool-II awaits every server's answer to it.
+    pub(super) fn check_connection(&self) -> impl Future<Output = Result<(), Error>> {
+        self.0.check_connection()
+    }
+
+    pub(super) fn cancel_token(&self) -> CancelToken {
+        self.0.cancel_token()
+    }
+}
