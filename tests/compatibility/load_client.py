@@ -85,7 +85,8 @@ class Client:
                 return
             await asyncio.sleep(workers.between)
             for _ in range(workers.rounds):
-                await self.job_async(workers, index, hold, level + 1)
+                inner = self.job_async(workers, index, hold, level + 1)
+                await (asyncio.gather(inner) if workers.nesting == "other task" else inner)
         finally:
             await held.release_async()
 
