@@ -296,7 +296,7 @@ impl Fault {
     }
 
     /// Appends a further observation.
-    pub(super) fn followed_by(mut self, more: &str) -> Self {
+    pub(crate) fn followed_by(mut self, more: &str) -> Self {
         let text = self.detail.take();
         self.detail =
             Some(text.map_or_else(|| more.into(), |text| format!("{text}; {more}").into()));

@@ -151,6 +151,32 @@ async fn an_explicit_limit_refuses_requests_that_cannot_wait() {
     assert_eq!(locks.holders(1).await.unwrap().len(), 1);
 }
 
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_request_without_a_connection_names_the_remedy() {
+    let server = Postgres::start();
+    server.sql("CREATE USER app CONNECTION LIMIT 5").unwrap();
+    let default = Locks::builder(server.url().replace("postgres@", "app@"));
+    let stated = Locks::builder(server.url()).connection_limit(5);
+
+    for (builder, cause) in [(default, "53300"), (stated, "connection_limit of 5")] {
+        let locks = builder.connect().await.unwrap();
+        let mut guards = Vec::new();
+        for key in 0..5 {
+            guards.push(locks.lock(key).try_acquire().await.unwrap());
+        }
+
+        for wait in [ms(0), secs(2)] {
+            let error = locks.lock("inner").wait(wait).acquire().await.unwrap_err();
+            let text = error.to_string();
+            assert!(text.contains(cause) && text.contains("semaphore"), "{text}");
+        }
+        for guard in guards {
+            guard.release().await.unwrap();
+        }
+    }
+}
+
 /// The outer locks alone would take all of the server's connections.
 #[tokio::test]
 #[ignore = "long; needs postgres"]

@@ -38,6 +38,9 @@ const WRITER_WAIT: Bounds = Bounds {
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// When a waiter starts to make room for others: just after its first statement would have ended.
 const LONG_WAIT: Duration = STATEMENT_WAIT.min.saturating_add(GRACE);
+/// The remedy for a request that got no connection.
+const FEWER_JOBS: &str = "hint: run fewer jobs at once, with a semaphore outside their first lock; \
+    see \"Nested locks\" in docs/postgres.md";
 
 impl Acquisition<'_> {
     /// Requests the lock in a pooled session, and in a new one if that turns out to be dead.
@@ -110,7 +113,15 @@ impl Acquisition<'_> {
             }
             self.pool.checkout(slot).await
         };
-        with_timeout(self.time_left_with_grace(), checkout).await
+        let result = with_timeout(self.time_left_with_grace(), checkout).await;
+
+        // A stated limit refuses the request itself. A default one gives way, until the server refuses.
+        result.map_err(|fault| {
+            match fault.kind() == FaultKind::Unresponsive || fault.is_server_full {
+                true => fault.followed_by(FEWER_JOBS),
+                false => fault,
+            }
+        })
     }
 
     /// Queues for a connection for as long as the request can afford.
