@@ -30,6 +30,8 @@ const SEVERAL_OR_ONE: &str = "this may be one URL or several; begin each master 
 pub struct MasterList {
     entries: Vec<Entry>,
     warnings: Vec<String>,
+    /// How many of the first warnings concern a single master.
+    master_warnings: usize,
 }
 
 #[derive(Clone)]
@@ -67,6 +69,15 @@ impl MasterList {
     /// What was accepted but may be a mistake. Show these to whoever wrote the list.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// The warnings about the list as a whole.
+    #[cfg_attr(
+        not(all(feature = "durations", feature = "tracing")),
+        expect(dead_code, reason = "only `Builder::with_env` logs them")
+    )]
+    pub(crate) fn own_warnings(&self) -> &[String] {
+        &self.warnings[self.master_warnings..]
     }
 
     /// The credentials of the master with this [address](super::CredentialsRequest::address), if it
@@ -188,6 +199,8 @@ fn parse(text: &str, is_file: bool) -> Result<MasterList, ConfigError> {
         )));
     }
     check_bare_entries(&entries)?;
+
+    let master_warnings = warnings.len();
     let (count, plural) = (entries.len(), if entries.len() == 1 { "" } else { "s" });
     if !after_entry {
         warnings.push(format!(
@@ -199,7 +212,11 @@ fn parse(text: &str, is_file: bool) -> Result<MasterList, ConfigError> {
              missing? Separate masters with commas, which reveal an empty entry"
         ));
     }
-    Ok(MasterList { entries, warnings })
+    Ok(MasterList {
+        entries,
+        warnings,
+        master_warnings,
+    })
 }
 
 fn entry_error(index: usize, line: usize, cause: impl fmt::Display) -> ConfigError {

@@ -96,10 +96,8 @@ impl Builder {
 
         // `build` logs the warnings about single masters.
         #[cfg(feature = "tracing")]
-        for warning in list.warnings() {
-            if !warning.starts_with("master ") {
-                tracing::warn!(target: "quorumlock", "{warning}");
-            }
+        for warning in list.own_warnings() {
+            tracing::warn!(target: "quorumlock", "{warning}");
         }
 
         self.masters.clear();
