@@ -99,3 +99,22 @@ def test_use_that_would_protect_nothing_is_refused(db, memory):
     with pytest.raises(ConfigurationError, match="install"), db.transaction():
         db.execute("DROP SCHEMA quorumlock CASCADE")
         barriers.once(db, "k", "100")
+
+
+def test_calls_are_marked_for_the_primary(db, database, memory, key):
+    """Pgpool-II may send a `SELECT` without the comment to a standby."""
+    latest = "SELECT query FROM pg_stat_activity WHERE pid = %s"
+    with (
+        psycopg.connect(database, autocommit=True) as observer,
+        memory.lock(key, fenced=True) as held,
+        db.transaction(),
+    ):
+        for call in (
+            lambda: barriers.fence(db, held),
+            lambda: barriers.fence(db, held, namespace="b"),
+            lambda: barriers.once(db, key, "100"),
+            lambda: barriers.store(db, key, "receipt"),
+        ):
+            call()
+            (statement,) = observer.execute(latest, [db.info.backend_pid]).fetchone()
+            assert statement.startswith("/*NO LOAD BALANCE*/")

@@ -50,10 +50,10 @@ _INSTALL = Statement(
     f"EXECUTE $script${SQL}$script$; END $install$",
     needs_transaction=False,
 )
-_FENCE = "SELECT quorumlock.fence({}, {}, {})"
-_FENCE_IN = "SELECT quorumlock.fence({}, {}, {}, {})"
-_ONCE = "SELECT first, result FROM quorumlock.once({}, {})"
-_STORE = "SELECT quorumlock.store({}, {})"
+_FENCE = "/*NO LOAD BALANCE*/ SELECT quorumlock.fence({}, {}, {})"
+_FENCE_IN = "/*NO LOAD BALANCE*/ SELECT quorumlock.fence({}, {}, {}, {})"
+_ONCE = "/*NO LOAD BALANCE*/ SELECT first, result FROM quorumlock.once({}, {})"
+_STORE = "/*NO LOAD BALANCE*/ SELECT quorumlock.store({}, {})"
 _STILL_HELD = (
     " (hint: the lock is still held; if a service with another prefix or other masters uses this"
     " name, pass namespace=)"
