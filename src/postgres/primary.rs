@@ -3,16 +3,29 @@
 //! Pgpool-II gives each client a session on the primary and one on a standby, and may send a `SELECT`
 //! to either. A standby grants advisory locks of its own, which exclude nobody on the primary. Pgpool-II
 //! neither balances nor caches a statement that starts with a comment, unless `allow_sql_comments` is on.
+//! Whatever its settings, it sends a query with a locking clause to the primary.
 //!
-//! Invariant: every statement of this library starts with that comment. Our own sessions have only a
-//! [`PrimaryClient`], and a statement on the caller's connection passes through [`on_primary`].
+//! Invariants:
+//! 1. Every statement is marked. Our own sessions have only a [`PrimaryClient`], and a statement on the
+//!    caller's connection passes through [`on_primary`].
+//! 2. A lone query that writes no table starts with `SELECT`, so that it gets the locking clause.
 
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{CancelToken, Client, Error, Row, SimpleQueryMessage, Statement};
 
-/// Prefixes `sql` with the comment. Any comment would do, and this one is the customary one.
+/// Any comment would do, and this one is the customary one.
+const COMMENT: &str = "/*NO LOAD BALANCE*/";
+
+/// PostgreSQL neither plans nor runs an unused `WITH` query. This one names no table, so it needs no
+/// privilege, and is allowed in a read-only transaction.
+const LOCKING_CLAUSE: &str = "WITH on_primary AS (SELECT 1 FOR SHARE)";
+
+/// Prefixes `sql` with the comment, and a `SELECT` with the locking clause too.
 pub(super) fn on_primary(sql: &str) -> String {
-    format!("/*NO LOAD BALANCE*/ {sql}")
+    match sql.starts_with("SELECT") {
+        true => format!("{COMMENT} {LOCKING_CLAUSE} {sql}"),
+        false => format!("{COMMENT} {sql}"),
+    }
 }
 
 /// A [`Client`] that cannot send an unmarked statement. Each method queues its request at the first poll.

@@ -277,7 +277,7 @@ impl Session {
     /// for its transaction to end, as `CREATE INDEX CONCURRENTLY` does.
     pub(super) async fn may_stay(&self, id: LockId, pid: i32) -> Result<bool, Fault> {
         let sql = format!(
-            "WITH l AS ({}) SELECT EXISTS (SELECT FROM l waiter, l holder \
+            "SELECT EXISTS (WITH l AS ({}) SELECT FROM l waiter, l holder \
              WHERE waiter.pid = {pid} AND holder.granted AND (holder.mode = 'ShareLock' OR holder.pid = {pid}) \
              AND NOT EXISTS (SELECT FROM pg_catalog.pg_locks \
              WHERE NOT granted AND virtualxid = waiter.virtualtransaction))",

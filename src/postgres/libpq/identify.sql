@@ -1,4 +1,3 @@
--- Times are in milliseconds.
 SELECT current_setting('server_version_num')::int4 AS version,
        pg_is_in_recovery() AS standby,
        coalesce(current_setting('quorumlock.session', true), '') AS nonce,
@@ -12,6 +11,7 @@ SELECT current_setting('server_version_num')::int4 AS version,
        has_any_column_privilege('pg_catalog.pg_roles', 'SELECT') AS shows_roles,
        has_any_column_privilege('pg_catalog.pg_database', 'SELECT') AS shows_databases,
        to_regproc('pg_catalog.plpgsql_call_handler') IS NOT NULL AS knows_plpgsql,
+       -- Times are in milliseconds.
        (1000 * extract(epoch FROM coalesce(
            nullif(current_setting('quorumlock.longest_ttl', true), ''), '30s')::interval))::int8 AS max_ttl,
        (1000 * extract(epoch FROM began))::int8 AS started,

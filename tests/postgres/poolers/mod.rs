@@ -11,7 +11,8 @@ use stand_in::Mode;
 use tokio::task::JoinSet;
 
 /// The probe's unlock in the server's log. That of a lock is a prepared statement.
-const PROBE: &str = "statement: /*NO LOAD BALANCE*/ SELECT pg_advisory_unlock(";
+const PROBE: &str = "statement: /*NO LOAD BALANCE*/ WITH on_primary AS (SELECT 1 FOR SHARE) \
+    SELECT pg_advisory_unlock(";
 
 fn logging_server() -> Postgres {
     let server = Postgres::builder().setting("log_statement", "all");

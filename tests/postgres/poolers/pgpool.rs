@@ -20,6 +20,10 @@ struct Balanced {
 
 impl Balanced {
     async fn start() -> Self {
+        Self::with("").await
+    }
+
+    async fn with(settings: &str) -> Self {
         let primary = Postgres::builder()
             .setting("wal_level", "replica")
             .setting("max_wal_senders", "4")
@@ -29,8 +33,8 @@ impl Balanced {
         let standby = primary.start_standby().unwrap();
 
         // With this list, Pgpool-II takes every other function for a read.
-        let settings = "write_function_list = 'nextval,setval'";
-        let pgpool = Pgpool::start(&primary, &standby, settings).unwrap();
+        let settings = format!("write_function_list = 'nextval,setval'\n{settings}");
+        let pgpool = Pgpool::start(&primary, &standby, &settings).unwrap();
 
         let session = client(&pgpool.url()).await;
         let row = session.query_one("SELECT pg_is_in_recovery()", &[]).await;
@@ -159,6 +163,7 @@ async fn every_statement_is_marked_for_the_primary() {
     for sql in statements {
         let is_ours = !of_this_test.iter().any(|start| sql.starts_with(start));
         assert!(!is_ours || sql.starts_with("/*NO LOAD BALANCE*/"), "{sql}");
+        assert!(!sql.starts_with("/*NO LOAD BALANCE*/ SELECT"), "{sql}");
     }
 }
 
@@ -191,6 +196,21 @@ async fn periods_through_pgpool_use_the_primary() {
 async fn fences_and_barriers_through_pgpool_use_the_primary() {
     let servers = Balanced::start().await;
     pass_barriers(&servers.locks().await, &servers.pgpool.url()).await;
+    servers.assert_standby_unused();
+}
+
+#[tokio::test]
+#[ignore = "long; needs postgres, pgpool"]
+async fn a_pgpool_that_ignores_comments_uses_the_primary() {
+    let settings = "allow_sql_comments = on\nstatement_level_load_balance = on";
+    let servers = Balanced::with(settings).await;
+    let url = servers.pgpool.url();
+    lock_in_a_transaction(&url, &servers.primary).await;
+
+    let locks = servers.locks().await;
+    contend(&locks, &servers.primary).await;
+    run_periods(&locks).await;
+    pass_barriers(&locks, &url).await;
     servers.assert_standby_unused();
 }
 
