@@ -3,7 +3,7 @@
 //! Pgpool-II gives each client a session on the primary and one on a standby, and may send a `SELECT`
 //! to either. A standby grants advisory locks of its own, which exclude nobody on the primary. Pgpool-II
 //! neither balances nor caches a statement that starts with a comment, unless `allow_sql_comments` is on.
-//! Whatever its settings, it sends a query with a locking clause to the primary.
+//! In streaming replication mode, it always sends a query with a locking clause to the primary.
 //!
 //! Invariants:
 //! 1. Every statement is marked. Our own sessions have only a [`PrimaryClient`], and a statement on the
