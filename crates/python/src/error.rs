@@ -18,6 +18,8 @@ pub(crate) struct Failure {
     message: String,
     masters: Vec<Fields>,
     holder: Option<Holder>,
+    /// Whether the requesting client itself holds the lock.
+    is_own_lock: bool,
 }
 
 impl Failure {
@@ -27,6 +29,7 @@ impl Failure {
             message: message.into(),
             masters: Vec::new(),
             holder: None,
+            is_own_lock: false,
         }
     }
 
@@ -82,6 +85,7 @@ impl<E: Into<Error>> From<E> for Failure {
                 .map(|master| fields(master.address(), master.answer()))
                 .collect(),
             holder: error.holder().map(Holder::new),
+            is_own_lock: error.held_by_this_handle() && !error.is_split(),
         }
     }
 }

@@ -33,6 +33,9 @@ class Error(Exception):
     `holder` tells who had the lock, if both that client and the refused request had a label.
     """
 
+    # Whether the refused client itself holds the lock.
+    _is_own_lock = False
+
     def __init__(
         self,
         message: str = "",
@@ -89,6 +92,7 @@ Failure = TypedDict(
         "message": str,
         "masters": list[tuple[str, Answer, str | None]],
         "holder": HolderFields | None,
+        "is_own_lock": bool,
     },
 )
 
@@ -99,4 +103,7 @@ def holder_from_native(fields: HolderFields | None) -> Holder | None:
 
 def from_native(failure: Failure) -> Error:
     kind: type[Error] = globals()[failure["class"]]
-    return kind(failure["message"], failure["masters"], holder_from_native(failure["holder"]))
+    error = kind(failure["message"], failure["masters"], holder_from_native(failure["holder"]))
+    if failure["is_own_lock"]:
+        error._is_own_lock = True
+    return error

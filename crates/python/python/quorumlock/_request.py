@@ -114,7 +114,7 @@ class Request:
 
     def with_hint(self, refusal: Error) -> Error:
         """Adds the remedy to the error of a caller that may be waiting for itself."""
-        if self.could_nest and "held by this handle" in str(refusal):
+        if self.could_nest and refusal._is_own_lock:
             refusal.args = (f"{refusal}\n  hint: {_NESTING_HINT}",)
         return refusal
 
