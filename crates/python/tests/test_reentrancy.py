@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import contextvars
 import gc
 import itertools
+import operator
 import pickle
 import queue
 import threading
@@ -12,8 +14,9 @@ from pathlib import Path
 
 import anyio.to_thread
 import pytest
-from asgiref.sync import sync_to_async
+from asgiref.sync import async_to_sync, sync_to_async
 from fastapi import FastAPI
+from fastapi.responses import StreamingResponse
 from sqlalchemy.util import greenlet_spawn
 
 import quorumlock
@@ -205,6 +208,83 @@ def test_fastapi_requests_exclude_each_other(memory):
         return await asyncio.gather(*(post(app, path) for path in ["/threads", "/tasks"] * 50))
 
     assert asyncio.run(main()) == [200] * 100
+
+
+@pytest.mark.parametrize("path", ["/response", "/generator"])
+def test_streaming_requests_exclude_each_other(redlock, key, path):
+    app, rivals = FastAPI(), []
+
+    @app.post("/generator", response_class=StreamingResponse)
+    def chunks():
+        with nesting(redlock, key, wait=None):
+            assert can_enter(redlock, key)
+            yield b"chunk"
+
+    @app.post("/response")
+    def response():
+        return StreamingResponse(chunks())
+
+    @app.post("/rival")
+    def rival():
+        rivals.append(can_enter(redlock, key))
+
+    async def send(message):
+        if message.get("body"):  # The generator is suspended, and its thread is idle.
+            await post(app, "/rival")
+
+    with nesting(redlock, key, wait=None):  # As at import time: every request inherits from this.
+        pass
+    scope = {"type": "http", "method": "POST", "path": path, "headers": [], "query_string": b""}
+    asyncio.run(app(scope, asyncio.Queue().get, send))
+    assert rivals == [False]
+
+
+@pytest.mark.parametrize(
+    "run",
+    [
+        asyncio.to_thread,
+        anyio.to_thread.run_sync,
+        lambda *call: sync_to_async(operator.call)(*call),
+    ],
+    ids=["asyncio", "anyio", "asgiref"],
+)
+def test_pool_threads_next_job_does_not_nest_in_a_suspended_generator(memory, run):
+    def hold():
+        with nesting(memory):
+            yield threading.get_ident()
+
+    def rival():
+        return threading.get_ident(), can_enter(memory)
+
+    async def main():
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        with contextlib.closing(hold()) as holder:
+            thread = await asyncio.create_task(run(next, holder))
+            assert await asyncio.create_task(run(rival)) == (thread, False)
+
+    asyncio.run(main())
+
+
+def test_copy_of_the_holders_context_nests(memory):
+    with nesting(memory), nesting(memory, "later"):
+        assert contextvars.copy_context().run(can_enter, memory)
+        assert async_to_sync(sync_to_async(can_enter))(memory)  # It returns to this thread.
+
+
+def test_django_view_nests_in_the_lock_of_its_middleware(memory):
+    async def request(stack):
+        await sync_to_async(lambda: stack.enter_context(nesting(memory)))()
+        return await sync_to_async(can_enter)(memory)
+
+    with contextlib.ExitStack() as stack:
+        assert asyncio.run(request(stack))
+
+
+def test_context_forgets_the_locks_that_have_ended(memory):
+    context = contextvars.Context()
+    assert all(context.run(can_enter, memory, f"k{number}") for number in range(20))
+    gc.collect()
+    assert context.run(can_enter, memory) and len(context[_nesting._entered]) < 10
 
 
 @pytest.mark.parametrize("library", [GEVENT, EVENTLET], ids=["gevent", "eventlet"])

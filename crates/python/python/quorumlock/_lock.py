@@ -15,7 +15,7 @@ from ._errors import InvalidArgument
 from ._held import Fence, Held
 from ._monitor import Watch, log
 from ._native import Guard
-from ._nesting import Nest, NestedHeld
+from ._nesting import Nest, NestedHeld, Scope
 from ._request import Request
 from ._thread_pool import warn_if_in_dependency
 
@@ -184,13 +184,13 @@ class Lock(Generic[Fence]):
     ) -> Coroutine[Any, Any, None]:
         return (block or self._leave()).leave_async(raised)
 
-    def _scope(self) -> object:
+    def _scope(self) -> Scope | None:
         """Identifies the locks in which this request can nest, if it is reentrant."""
-        return self._request.reentrant and _nesting.scope_of(self._connection.client)
+        return _nesting.scope_of(self._connection.client) if self._request.reentrant else None
 
     def _nest(
         self,
-        scope: object,
+        scope: Scope,
         statement: _statement.Statement | None,
         task: asyncio.Task[object] | None,
     ) -> Held[Fence] | None:
@@ -248,7 +248,7 @@ class Lock(Generic[Fence]):
         return statement
 
     def _enter(
-        self, block: Block, statement: _statement.Statement | None, scope: object
+        self, block: Block, statement: _statement.Statement | None, scope: Scope | None
     ) -> Held[Fence]:
         if scope and isinstance(block.held, NestedHeld):
             block.held._offer(scope)

@@ -7,44 +7,62 @@ Invariants:
 2. Only shares keep the lock's tether, and only its block keeps a share. So a block whose exit a
    signal handler has interrupted stops counting, and releases if it was the last; see `_statement`.
 3. Nothing nests in a lost lock.
+4. Outside a task, a block nests only in a lock that was entered in its context, or in one from
+   which that was copied. A pool's thread goes on to other jobs while a generator is suspended
+   inside a block, and only their contexts tell those jobs apart.
 """
 
+import operator
 import threading
 import weakref
+from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import cast
+from typing import NamedTuple, cast
 
 from ._arguments import Duration, Name
 from ._errors import Failure, InvalidArgument, NoQuorum, from_native
 from ._held import Cancellation, Fence, Held
-from ._monitor import Watch, monitor
+from ._monitor import Monitor, Watch, monitor
 from ._native import Client, Operation, Tether
-from ._owner import current_owner
+from ._owner import Owner, current_owner
 from ._request import Request
 from ._settings import Settings
 
 # The library's default, unless the maximum TTL is shorter.
 _DEFAULT_TTL = timedelta(seconds=30)
 
+
+class Scope(NamedTuple):
+    """What the blocks that nest have in common."""
+
+    client: Client
+    # Unlike its ID, a process's monitor is unique.
+    process: Monitor
+    owner: Owner
+
+
 # By scope and resource.
-_nests = weakref.WeakValueDictionary[tuple[object, bytes], "Nest"]()
+_nests = weakref.WeakValueDictionary[tuple[Scope, bytes], "Nest"]()
+# The locks that were entered outside a task. A block may end in another context, which cannot
+# reset this one, so each new entry drops those that are gone.
+_entered: ContextVar[tuple[weakref.ref["Nest"], ...]] = ContextVar("quorumlock.entered", default=())
 
 
-def scope_of(client: Client) -> object:
-    """Identifies the client, process and owner. Unlike its ID, a process's monitor is unique."""
-    return client, monitor(), current_owner()
+def scope_of(client: Client) -> Scope:
+    return Scope(client, monitor(), current_owner())
 
 
-def find(scope: object, request: Request) -> "Nest | None":
+def find(scope: Scope, request: Request) -> "Nest | None":
     """Returns the lock in which the request can nest, or `None` if it must acquire.
 
     Raises if the scope has one of the resources, but in a way that does not satisfy the request.
     """
     for resource in request.resources:
         if (nest := _nests.get((scope, resource))) and nest.is_open():
-            nest.check(request)
-            return nest
+            if scope.owner.task or weakref.ref(nest) in _entered.get():
+                nest.check(request)
+                return nest
     return None
 
 
@@ -63,7 +81,7 @@ class Nest:
         self.cancellation = Cancellation()
         limits = (_DEFAULT_TTL, settings.max_ttl, settings.next_max_ttl)
         self._ttl = watch.request.ttl or min(filter(None, limits))
-        self._keys: list[tuple[object, bytes]] = []
+        self._keys: list[tuple[Scope, bytes]] = []
         self._shares: list[weakref.ref[_Share]] = []
         # Any thread can leave a block, and so can a signal handler or a destructor on this one.
         self._mutex = threading.RLock()
@@ -71,7 +89,10 @@ class Nest:
         watch.on_loss.clear()  # Each block adds its own.
         watch.start(self, in_block=True)
 
-    def register(self, scope: object) -> None:
+    def register(self, scope: Scope) -> None:
+        if not scope.owner.task:
+            _entered.set((*filter(operator.call, _entered.get()), weakref.ref(self)))
+
         self._keys = [(scope, resource) for resource in self.watch.request.resources]
         for key in self._keys:
             _nests[key] = self
@@ -161,7 +182,7 @@ class NestedHeld(Held[Fence]):
         self._share = weakref.ref(self._kept)
         self._departure: _Departure | None = None
 
-    def _offer(self, scope: object) -> None:
+    def _offer(self, scope: Scope) -> None:
         """Lets the blocks of `scope` nest in this one."""
         self._nest.register(scope)
 

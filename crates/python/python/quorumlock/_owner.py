@@ -10,14 +10,18 @@ import sys
 import threading
 import weakref
 from types import FrameType
-from typing import Any
-
-# Weak references, so that a lock does not keep an abandoned task or greenlet from being collected.
-Owner = tuple[weakref.ref[Any] | None, weakref.ref[Any]]
+from typing import Any, NamedTuple
 
 # The modules that run functions on pool threads, and the functions that return inside a block.
 _POOLS = ("anyio._backends.", "asgiref.", "concurrent.futures.")
 _ENTERING = ("__enter__", "enter_context")
+
+
+class Owner(NamedTuple):
+    """Weak references, so that a lock does not keep an abandoned task or greenlet alive."""
+
+    task: weakref.ref[Any] | None
+    greenlet_or_thread: weakref.ref[Any]
 
 
 class _Thread:
@@ -33,14 +37,14 @@ def current_owner() -> Owner:
         task = asyncio.current_task()
     except RuntimeError:
         _refuse_shared_thread()
-        return None, weakref.ref(_greenlet_or_thread())
+        return Owner(None, weakref.ref(_greenlet_or_thread()))
 
     if task is None:
         raise RuntimeError(
             "a reentrant lock has no owner in an event loop's callback; take it in a task"
         )
     # The task alone is not enough: while it blocks under gevent, other greenlets see it as theirs.
-    return weakref.ref(task), weakref.ref(_greenlet_or_thread())
+    return Owner(weakref.ref(task), weakref.ref(_greenlet_or_thread()))
 
 
 def _greenlet_or_thread() -> object:
