@@ -1,5 +1,6 @@
 """`reentrant=True`: what nests, and above all what does not."""
 
+import ast
 import asyncio
 import contextlib
 import contextvars
@@ -377,6 +378,54 @@ def test_callers_without_an_owner_are_refused(memory):
         with pytest.raises(RuntimeError, match="thread pool"):
             asyncio.run(entered_by(run))
     assert memory.stats().acquired == 0
+
+
+NESTED_CALLS = """
+@redlock.locked(key, reentrant=True, wait=10)
+def descend(depth):
+    return descend(depth - 1) if depth else "nested"
+"""
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        "IPython.start_ipython([], user_ns=globals())",
+        "settings.configure(); django.setup(); call_command('shell', interface='ipython')",
+    ],
+    ids=["ipython", "django"],
+)
+def test_function_nests_in_an_interactive_shell(program, start, tmp_path, monkeypatch):
+    monkeypatch.setenv("IPYTHONDIR", str(tmp_path))
+    imports = """
+import django, IPython
+from django.conf import settings
+from django.core.management import call_command
+sys.shared = descend
+"""
+    shell = program(NESTED_CALLS + imports + start)
+    # Django would run input that is there already without IPython.
+    assert any(line.startswith("IPython") for line in shell.stdout)
+    with shell.stdin:
+        shell.stdin.write("import sys; print(sys.shared(2).upper())\nexit\n")
+    assert "NESTED" in shell.stdout.read()
+
+
+def test_function_nests_in_a_worker_that_was_forked_from_async_code(program):
+    code = """
+import concurrent.futures, multiprocessing
+async def main():
+    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
+        print(await asyncio.get_running_loop().run_in_executor(pool, descend, 2))
+asyncio.run(main())
+"""
+    program(NESTED_CALLS + code).finish("nested\n")
+
+
+def test_top_level_await_outside_asyncio_is_refused(memory):
+    cell = compile("can_enter(memory); await None", "cell", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+    with pytest.raises(RuntimeError, match="outside asyncio"):
+        eval(cell, {"can_enter": can_enter, "memory": memory}).send(None)
 
 
 @pytest.mark.parametrize("wait", [None, 0])

@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 # The modules that run functions on pool threads, and the functions that return inside a block.
 _POOLS = ("anyio._backends.", "asgiref.", "concurrent.futures.")
 _ENTERING = ("__enter__", "enter_context")
+# The frames that run a program of their own: a shell's cell, and a worker of `multiprocessing`.
+_ENTRY_POINTS = ("<module>", "BaseProcess._bootstrap")
 
 
 class Owner(NamedTuple):
@@ -69,6 +71,11 @@ def _refuse_shared_thread() -> None:
     while caller := frame.f_back:
         if frame.f_code.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR):
             raise RuntimeError("a reentrant lock has no owner in a coroutine outside asyncio")
+
+        # IPython runs each cell from a coroutine, and a forked worker has its parent's frames.
+        # Neither is suspended while the program runs.
+        if frame.f_code.co_qualname in _ENTRY_POINTS:
+            return
 
         module = str(caller.f_globals.get("__name__"))
         if frame.f_code.co_name in _ENTERING and module.startswith(_POOLS):
