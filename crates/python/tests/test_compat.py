@@ -14,6 +14,8 @@ from decimal import Decimal
 import pytest
 import redis
 import redis.asyncio
+import valkey
+import valkey.asyncio
 from redis.backoff import NoBackoff
 from redis.exceptions import LockError, LockNotOwnedError
 from redis.retry import Retry
@@ -393,3 +395,37 @@ def test_wrong_kind_of_client(client):
     ]:
         with pytest.raises(TypeError, match="AsyncLock"):
             kind(wrong, "k")
+
+
+def test_async_client_of_valkey_py_is_refused(fleet, key, monkeypatch):
+    monkeypatch.setattr(compat.Lock, "lua_release", None)  # The first client supplies the scripts.
+    with pytest.raises(TypeError, match="AsyncLock"):
+        compat.Lock(valkey.asyncio.Valkey.from_url(fleet.urls[0]), key).acquire()
+
+    with valkey.Valkey.from_url(fleet.urls[0]) as client:
+        with compat.Lock(client, key):
+            assert client.exists(key)
+        assert not client.exists(key)
+
+
+def test_async_lock_serves_an_async_client_of_valkey_py(fleet, key, monkeypatch):
+    async def main():
+        async with valkey.asyncio.Valkey.from_url(fleet.urls[0]) as client:
+            async with compat.AsyncLock(client, key):
+                assert await client.exists(key)
+            assert not await client.exists(key)
+
+    monkeypatch.setattr(compat.AsyncLock, "lua_release", None)
+    asyncio.run(main())
+
+
+def test_awaitable_reply_is_no_grant(fleet, key):
+    class Wrapper:
+        def __getattr__(self, name):
+            return getattr(fleet.clients[0], name)
+
+        async def set(self, *arguments, **options):
+            return fleet.clients[0].set(*arguments, **options)
+
+    with pytest.raises(TypeError, match="AsyncLock"):
+        compat.Lock(Wrapper(), key).acquire()

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import inspect
 import time
 from collections.abc import Coroutine
 from typing import Any, Literal, Self, TypeVar, cast
@@ -101,6 +102,17 @@ class Lock(BaseLock, redis.lock.Lock):
         _run(self._reacquire())
         return True
 
+    def _is_right_kind(self, client: Any) -> bool:
+        if issubclass(type(client), _mirror.SYNCHRONOUS):
+            return True
+        if not super()._is_right_kind(client):
+            return False
+
+        # Another library's async client, such as valkey-py's, must not get as far as the class's
+        # cache of scripts: no later lock would be released.
+        script = client.register_script(self.LUA_RELEASE_SCRIPT)
+        return not inspect.iscoroutinefunction(type(script).__call__)
+
     async def _wait(self, operation: Operation[T]) -> T:
         return wait(operation)
 
@@ -108,6 +120,10 @@ class Lock(BaseLock, redis.lock.Lock):
         return via.finish(acquisition, request)
 
     async def _reply(self, call: Any) -> Any:
+        if inspect.isawaitable(call):  # It is true, and would pass for a grant.
+            if inspect.iscoroutine(call):
+                call.close()
+            raise self._wrong_client()
         return call
 
     async def _pause(self, seconds: float) -> None:

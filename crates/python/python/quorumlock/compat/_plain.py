@@ -192,17 +192,22 @@ class _PlainLock(Judge):
     async def _do_acquire(self, token: Any) -> bool:
         attempt = _attempt.get()
         if attempt is None or attempt.lock is not self:
-            return bool(await self._reply(self._replaced.do_acquire(self, token)))
+            return await self._set(token)
         with contextlib.suppress(ResponseError):
             return await self._run_script(attempt, token)
         # A plain SET raises the server's error as redis-py does, or works where scripts do not.
-        if not await self._reply(self._replaced.do_acquire(self, token)):
+        if not await self._set(token):
             return False
         attempt.claim = token
         with contextlib.suppress(ResponseError):  # The error may just have ended.
             return await self._run_script(attempt, token)
         _mirror.warn_of_fallback("a server that refuses scripts")
         return True
+
+    async def _set(self, token: Any) -> bool:
+        """As redis-py's `do_acquire`, which would hide the reply from `_reply`."""
+        milliseconds = int(self.timeout * 1000) if self.timeout else None
+        return bool(await self._reply(self.redis.set(self.name, token, nx=True, px=milliseconds)))
 
     async def _run_script(self, attempt: Attempt, token: bytes) -> bool:
         """Tries until the server is as it was judged."""
