@@ -2,20 +2,24 @@
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import servers
-from quorumlock import _monitor, compat
+from quorumlock import _clock, _monitor, compat
 from quorumlock.compat import _mirror, _server
-from test_compat_faults import acl, name, other_server, site  # noqa: F401
+from test_compat_faults import MARKER, Site, acl, name, other_server, site  # noqa: F401
 
 # ruff: noqa: F811
 
@@ -41,6 +45,18 @@ def version_1_client(folder, certificate):
     return ["--tls-ca-cert-file", f"{folder}/ca"], options
 
 
+def p521_client(folder, certificate):
+    new = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes"
+    openssl(folder, f"{new} -subj /CN=client -keyout key -out crt")
+    files = dict(ssl_certfile=f"{folder}/crt", ssl_keyfile=f"{folder}/key")
+    return ["--tls-ca-cert-file", f"{folder}/crt"], dict(ssl_ca_certs=certificate[0], **files)
+
+
+def trusted_certificate_file(folder, certificate):
+    openssl(folder, f"x509 -in {certificate[0]} -addtrust serverAuth -out ca")
+    return ["--tls-auth-clients", "no"], dict(ssl_ca_certs=f"{folder}/ca")
+
+
 def self_signed(folder, certificate):
     return ["--tls-auth-clients", "no"], dict(ssl_cert_reqs="none")
 
@@ -50,47 +66,173 @@ def old_cipher(folder, certificate):
     return ["--tls-auth-clients", "no", *cipher], dict(ssl_ca_certs=certificate[0])
 
 
-@contextlib.contextmanager
-def tls_server(folder, certificate, set_up):
-    """Yields a client, and a function that counts the failed handshakes in the server's log."""
-    arguments, options = set_up(folder, certificate)
-    files = ["--tls-cert-file", certificate[0], "--tls-key-file", certificate[1]]
-    _mirror.warn_of_fallback.cache_clear()
-    with servers.redis(*files, *arguments, tls=True) as server:
-        log = Path(f"/proc/{server.pid}/fd/1")
-        with compat.Redis("127.0.0.1", server.port, ssl=True, **options) as client:
-            yield client, lambda: log.read_text().count("Error accepting a client connection")
+# The set-ups in which only redis-py completes TLS, but restarts are still quarantined.
+RELAYED = [version_1_client, p521_client, trusted_certificate_file, old_cipher]
+
+
+class TlsSite(Site):
+    """A server to which the native clients cannot connect. It needs no proxy."""
+
+    def __init__(self, stack, folder, monkeypatch, certificate, set_up):
+        self.stack, self.folder, self.commands, self.skipped = stack, folder, [], 0
+        self.port = stack.enter_context(servers.reserved_port())
+        arguments, options = set_up(folder, certificate)
+        self.listen = ["--port", "0", "--tls-port", str(self.port), *arguments]
+        self.listen += ["--tls-cert-file", certificate[0], "--tls-key-file", certificate[1]]
+
+        options |= dict(host="127.0.0.1", port=self.port, ssl=True, retry=Retry(NoBackoff(), 1))
+        self.admin = stack.enter_context(redis.Redis(**options))
+        self.client = stack.enter_context(
+            compat.Redis(username="app", password="secret", **options)
+        )
+        self.start()
+
+        _mirror.warn_of_fallback.cache_clear()
+        clock = SimpleNamespace(monotonic=lambda: _clock.monotonic() + self.skipped)
+        monkeypatch.setattr(_server, "_clock", clock)
+
+    def restart(self):
+        self.process.kill()
+        self.process.wait()
+        self.start()
+
+    def failed_handshakes(self):
+        log = Path(f"/proc/{self.process.pid}/fd/1")
+        return log.read_text().count("Error accepting a client connection")
+
+
+@pytest.fixture
+def tls(set_up, mode, tmp_path, monkeypatch, certificate):
+    monkeypatch.setenv("QUORUMLOCK_RESTARTS", mode)
+    with contextlib.ExitStack() as stack:
+        yield TlsSite(stack, tmp_path, monkeypatch, certificate, set_up)
 
 
 @pytest.mark.parametrize("mode", ["default", "strict", "off"])
-@pytest.mark.parametrize("set_up", [version_1_client, self_signed, old_cipher])
-def test_tls_that_only_redis_py_completes(set_up, mode, tmp_path, certificate, monkeypatch, caplog):
-    monkeypatch.setenv("QUORUMLOCK_RESTARTS", mode)
-    with tls_server(tmp_path, certificate, set_up) as (client, _):
-        for _ in range(2):
-            for timeout in (None, 30, None):
-                with client.lock("k", timeout=timeout, blocking=False):
-                    assert (client.ttl("k") == -1) == (timeout is None)
-            _server.server_of(client).verdict = _server.Verdict()  # As after a minute.
+@pytest.mark.parametrize("set_up", [*RELAYED, self_signed])
+def test_tls_that_only_redis_py_completes(tls, set_up, mode, caplog):
+    if set_up in RELAYED and mode == "strict":
+        tls.mark(seconds_ago=3600)
+    for _ in range(2):
+        for timeout in (None, 30, None):
+            with tls.client.lock("k", timeout=timeout, blocking=False):
+                assert (tls.client.ttl("k") == -1) == (timeout is None)
+        tls.skipped += 60
     [warning] = caplog.messages
     assert "only redis-py accepts" in warning
+    assert ("no quarantine" in warning) == (set_up is self_signed or mode == "off")
 
 
-@pytest.mark.parametrize("mode", ["default", "off"])
-def test_idle_process_leaves_an_untrusted_server_alone(mode, tmp_path, certificate, monkeypatch):
-    monkeypatch.setenv("QUORUMLOCK_RESTARTS", mode)
-    with tls_server(tmp_path, certificate, self_signed) as (client, failures):
-        with client.lock("k"):
-            assert not client.lock("k").acquire(blocking_timeout=0.2)
-        time.sleep(1)  # The monitor keeps a client until its next tick.
-        first = failures()
-        with client.lock("k"):
-            time.sleep(3)
-        assert failures() == first > 0
+@pytest.mark.parametrize("mode", ["default", "strict"])
+@pytest.mark.parametrize("set_up", RELAYED)
+def test_restart_is_quarantined_without_native_tls(tls):
+    tls.mark(seconds_ago=3600)
+    assert tls.client.lock("app:k").acquire(blocking=False)
+    tls.restart()
+    assert not tls.is_granted()
+    tls.forget()
+    assert not tls.is_granted()
 
-        _server.server_of(client).verdict = _server.Verdict()  # As after a minute.
-        with client.lock("k"):
-            servers.wait_until(lambda: failures() > first)
+
+@pytest.mark.parametrize("mode", ["strict"])
+@pytest.mark.parametrize("set_up", [version_1_client])
+@pytest.mark.parametrize("marker", ["", "seen {own} {now}", "seen {other} 1", "member {other} 1"])
+def test_strict_mode_without_native_tls_waits_for_one_quarantine(tls, marker, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "600s")
+    if marker:
+        values = dict(own=tls.admin.info()["run_id"], other="a" * 40, now=int(time.time() * 1000))
+        tls.admin.set(MARKER, f"{marker.format(**values)} 600000")
+    for _ in range(2):
+        assert not tls.is_granted()
+        tls.forget()
+
+    # As if the quarantine had passed while no process was running.
+    state, run_id, since, max_ttl = tls.admin.get(MARKER).decode().split()
+    tls.admin.set(MARKER, f"{state} {run_id} {int(since) - 700_000} {max_ttl}")
+    for _ in range(2):
+        assert tls.is_granted()
+        tls.forget()
+
+
+@pytest.mark.parametrize("mode", ["strict"])
+@pytest.mark.parametrize("set_up", [version_1_client])
+def test_strict_mode_without_native_tls_serves_a_client_that_cannot_write(tls):
+    with acl("resetkeys ~app:* %R~*")(tls):
+        assert not tls.is_granted()
+        tls.mark(seconds_ago=3600)
+        assert tls.is_granted()
+
+
+@pytest.mark.parametrize("mode", ["default", "strict"])
+@pytest.mark.parametrize("set_up", [version_1_client])
+@pytest.mark.parametrize("rules", ["-info", "resetkeys ~app:*"])
+def test_unwatched_server_without_native_tls_warns_once(tls, rules, caplog):
+    with acl(rules)(tls):
+        for _ in range(2):
+            with tls.client.lock("app:k", blocking=False):
+                tls.skipped += 60
+    [warning] = caplog.messages
+    assert "no watchdog and no quarantine" in warning
+
+
+@pytest.mark.parametrize("mode", ["default", "strict"])
+@pytest.mark.parametrize("set_up", [version_1_client, old_cipher])
+def test_first_tries_without_native_tls_have_one_winner(tls, caplog):
+    tls.mark(seconds_ago=3600)
+    with ThreadPoolExecutor(12) as pool:
+        tries = pool.map(lambda _: tls.client.lock("k").acquire(blocking=False), range(12))
+        assert sum(tries) == 1
+    assert len(caplog.messages) == 1
+
+
+@pytest.mark.parametrize("mode", ["default"])
+@pytest.mark.parametrize("set_up", [trusted_certificate_file])
+def test_native_clients_return_once_tls_is_mended(tls, certificate, logged):
+    assert tls.is_granted()
+    shutil.copy(certificate[0], tls.folder / "ca")
+    tls.skipped += 60
+    with tls.client.lock("k"):
+        assert tls.admin.ttl("k") > 0
+    logged("watched for restarts again")
+
+
+@pytest.mark.parametrize("mode", ["default"])
+@pytest.mark.parametrize("set_up", [old_cipher])
+def test_failed_rollback_without_native_tls_keeps_the_quarantine(tls, monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    tls.mark(seconds_ago=0)
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(compat.Lock, "do_acquire", interrupt)
+        tls.is_granted()
+    servers.wait_until(lambda: _server.server_of(tls.client).generation)
+    assert not tls.is_granted()
+
+
+@pytest.mark.parametrize(
+    ("set_up", "mode"), [(self_signed, "default"), (self_signed, "off"), (old_cipher, "default")]
+)
+def test_idle_process_leaves_an_untrusted_server_alone(tls):
+    with tls.client.lock("k"):
+        assert not tls.client.lock("k").acquire(blocking_timeout=0.2)
+    time.sleep(1)  # The monitor keeps a client until its next tick.
+    first = tls.failed_handshakes()
+    with tls.client.lock("k"):
+        time.sleep(3)
+    assert tls.failed_handshakes() == first > 0
+
+    tls.skipped += 60
+    with tls.client.lock("k"):
+        servers.wait_until(lambda: tls.failed_handshakes() > first)
+
+
+@pytest.mark.parametrize(("set_up", "mode"), [(old_cipher, "default")])
+def test_quarantine_does_not_repeat_a_refused_handshake(tls, monkeypatch):
+    tls.mark(seconds_ago=0)
+    assert not tls.is_granted()
+    monkeypatch.setattr(_mirror, "single_for", lambda *_, **__: pytest.fail("it has connected"))
+    assert not any(tls.is_granted(after=2) for _ in range(5))
 
 
 def test_rejected_observer_leaves_the_watchdog_its_connection(site, caplog):

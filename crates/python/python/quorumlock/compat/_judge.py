@@ -2,7 +2,8 @@
 
 The observer reads the server itself. If it cannot, or finds another, the redis-py client relays
 the reads and writes. A stall of the server within that client's `socket_timeout` is no failure. Nor
-is a short one of the observer alone.
+is a short one of the observer alone. If the observer cannot complete TLS at all, it is discarded
+and tried again once a minute. The relay continues, unless it is the server that is not trusted.
 
 Invariant: no fault outlasts the verdict that it led to, so each is examined again after a minute.
 Only a proxy is remembered, since some of its keys may look as if there were none.
@@ -79,13 +80,21 @@ class Judge:
             return None
 
         seen = sighting.replace(_script.HIDDEN, process, 1).split(" ", 3)
+        if (fault := server.tls_fault) and not server.may_reconnect("tls"):
+            return await self._verdict_without_tls(server, sighting, process, seen, fault)
+
         generation, began = server.generation, _clock.monotonic()
         observed, fault = await self._observe(server, *seen)
         waited = _clock.monotonic() - began
+        if fault and server.never_trusted(fault.text):
+            if fault.kind == "Untrusted":  # The server's own certificate, as if it is self-signed.
+                return server.handle_untrusted()
+            fault = server.handle_tls_fault(fault.text)
+            return await self._verdict_without_tls(server, sighting, process, seen, fault)
+
+        server.tls_fault = None
         if observed and not fault and observed.quarantine() is not None:
             return server.handle_clearance(sighting, process, observed, None)
-        if fault and server.never_trusted(fault.text):
-            return server.handle_untrusted()
 
         try:
             relayed = await self._relay(server, seen[:3], seen[3])
@@ -109,6 +118,17 @@ class Judge:
             server.replace_observer()
             return None
         return verdict
+
+    async def _verdict_without_tls(
+        self, server: Server, sighting: str, process: str, seen: list[str], fault: Fault
+    ) -> Verdict | None:
+        try:
+            relayed = await self._relay(server, seen[:3], seen[3], expects_observer=False)
+        except _UnreadableError:
+            return server.handle_untrusted()
+        if relayed is None:
+            return None
+        return server.handle_clearance(sighting, process, relayed.clearance, fault)
 
     async def _outwait_stall(
         self, server: Server, seen: list[str], waited: float
@@ -150,7 +170,9 @@ class Judge:
             return clearance, Fault(place, f"it has reached {place} than the redis-py client")
         return clearance, Fault(kind, clearance.fault() or "") if kind else None
 
-    async def _relay(self, server: Server, process: list[str], marker: str) -> _Relayed | None:
+    async def _relay(
+        self, server: Server, process: list[str], marker: str, *, expects_observer: bool = True
+    ) -> _Relayed | None:
         """Returns `None` if this process or this marker is gone, or if it finds a proxy."""
         earlier, began = server.history.clearance, _clock.monotonic()
         if not process[0]:
@@ -179,13 +201,25 @@ class Judge:
                 raise _UnreadableError(_NO_INFO) from None
 
         clearance, records = judge(server.mode, may_write=True)
+        may_write = True
         if records and (reply := await self._call_relay(marker, *itertools.chain(*records))) != 1:
             if not reply:
                 return None
+            may_write = False
             clearance, _ = judge(server.mode, may_write=False)
 
         if server.mode != "strict" or not clearance.quarantine():
             return _Relayed(clearance, needs_observer=False)
+
+        # Without an observer, strict mode makes each process wait. If none will ever come, it goes
+        # by the marker of an admission. With any other, a watchful client takes the server for new.
+        if not expects_observer:
+            if records and may_write:  # The marker has just been replaced.
+                return None
+            if marker.startswith("member "):
+                clearance, _ = judge("watchful", may_write=False)
+            return _Relayed(clearance, needs_observer=False)
+
         # If the records alone call for a quarantine, the observer would refuse too.
         by_records, _ = judge("watchful", may_write=True)
         return _Relayed(clearance, needs_observer=not by_records.quarantine())

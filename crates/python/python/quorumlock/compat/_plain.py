@@ -77,7 +77,7 @@ class _PlainLock(Judge):
     ) -> bool:
         token = _new_token() if given is None else self._encode(given)
         deadline = None if limit is None else time.monotonic() + limit
-        if self.timeout is None and _is_watchable(token):
+        if self.timeout is None and _is_watchable(token) and not server.lacks_tls():
             attempt = Attempt(self, server, server.watched_ms, "k")
             await self._check_eviction(server)
         else:
@@ -171,7 +171,7 @@ class _PlainLock(Judge):
 
     def _roll_back(self, server: Server, key: Any, token: bytes) -> None:
         """Deletes in the background, so that the caller's exception need not wait."""
-        if server.falls_back():
+        if server.lacks_tls():
             return
         with contextlib.suppress(Error, OSError, redis_py.DataError):
             # The observer is connected already, but a proxy has none.
@@ -263,7 +263,7 @@ class _PlainLock(Judge):
         server, key = attempt.server, attempt.key
         via, failure = None, ""
         for _ in range(2):  # After an outage, a new connection is quicker than the old one's retry.
-            if server.falls_back():
+            if server.lacks_tls():
                 break
             try:
                 via = server.worker(self.redis, attempt.shard, instead_of=via)
@@ -285,7 +285,7 @@ class _PlainLock(Judge):
 
         if acquired := await self._run_script(Attempt(self, server, None, "", token), token):
             self.local.held = None
-            if not server.falls_back():  # That has its own warning.
+            if not server.lacks_tls():  # That has its own warning.
                 _log.warning(
                     "%r never expires, as in redis-py; no watchdog: %s", self.name, failure
                 )

@@ -24,6 +24,12 @@ _MILLISECOND = timedelta(milliseconds=1)
 # How long a verdict lasts, and one that refuses.
 RECHECK_SECONDS, _PROVISIONAL_SECONDS = 60, 1
 OTHER_SERVER, OTHER_DATABASE = "another server", "another database"
+_NO_TLS = "no TLS"
+_RELAYED = "%s is checked for restarts only by acquisitions; its native client fails: %s"
+_RELAYED_TLS = (
+    "%s needs a certificate or cipher that only redis-py accepts, so locks have no watchdog, and"
+    " only acquisitions check for restarts: %s"
+)
 _UNNOTICED = "a restart of %s would go unnoticed, without a quarantine: %s"
 # How the library says that a certificate or a cipher rules out TLS. rustls gives it only texts.
 _TLS_REFUSAL = re.compile(
@@ -105,8 +111,10 @@ class Server:
         self.watched_ms = min([_WATCHED_TTL, *self._limits]) // _MILLISECOND
         self.history = _histories.setdefault(self.address, History())
         self.verdict = Verdict()
-        # Whether only redis-py can complete TLS with the server.
+        # Whether only redis-py can complete TLS with the server, and nothing checks for restarts.
         self.is_untrusted = False
+        # Why only redis-py can complete TLS, if it relays the checks.
+        self.tls_fault: Fault | None = None
         # Whether the native clients reach another server or database.
         self.is_misdirected = False
         # Whether the redis-py client stands in for the observer.
@@ -176,9 +184,13 @@ class Server:
         """Whether locks are left to redis-py, until TLS is due to be tried again."""
         return self.is_untrusted and self.verdict.is_current()
 
+    def lacks_tls(self) -> bool:
+        """Whether no native client may connect, until a judgement has tried TLS again."""
+        return (self.is_untrusted or self.tls_fault is not None) and self.verdict.is_current()
+
     def has_queue(self) -> bool:
         """Whether a native client can wait for this server's keys."""
-        return not (self.is_misdirected or self.history.is_proxy or self.falls_back())
+        return not (self.is_misdirected or self.history.is_proxy or self.lacks_tls())
 
     def may_reconnect(self, role: str, run_id: str = "") -> bool:
         """Allows it once a minute for each server process, since it may not help."""
@@ -207,9 +219,15 @@ class Server:
             _mirror.discard(worker)
         self._workers.clear()
 
+    def _discard_clients(self) -> None:
+        """For a refused handshake, whose retries would fill the server's log."""
+        self._discard_observer()
+        self._discard_workers()
+
     def handle_connected(self) -> None:
         """The server has answered a native client."""
         self._was_connected, self.is_untrusted = True, False
+        self.tls_fault = None
 
     def handle_clearance(
         self, sighting: str, process: str, clearance: Clearance, fault: Fault | None
@@ -224,8 +242,7 @@ class Server:
         if not fault:
             self._handle_recovery()
         elif not left:  # Just after a restart, it may only be waiting to reconnect.
-            message = "%s is checked for restarts only by acquisitions; its native client fails: %s"
-            self._report(fault, message)
+            self._report(fault, _RELAYED_TLS if fault.kind == _NO_TLS else _RELAYED)
         if left:
             refusal = (
                 f"{self.address} may have lost locks, as in a restart or failover,"
@@ -247,6 +264,7 @@ class Server:
 
     def handle_proxy(self) -> Verdict:
         self.is_untrusted = self.is_misdirected = False
+        self.tls_fault = None  # No judgement will try TLS again, so the workers must.
         self._discard_observer()
         self.warn_once(_UNNOTICED, "it is a proxy whose INFO does not describe a key's server")
         return _unwatched(_script.ANY)
@@ -255,23 +273,34 @@ class Server:
         """A later failure, as while certificates rotate, must not end the quarantines."""
         return not self._was_connected and bool(_TLS_REFUSAL.search(failure))
 
+    def handle_tls_fault(self, cause: str) -> Fault:
+        """Leaves the checks to the redis-py client, until `may_reconnect` allows another try."""
+        fault = self.tls_fault = Fault(_NO_TLS, cause)
+        self._reconnects["tls"] = "", _clock.monotonic() + RECHECK_SECONDS
+        self._discard_clients()
+        return fault
+
     def handle_untrusted(self) -> Verdict:
         self.is_untrusted = True
         self._faults.add("Untrusted")
-        # Their own retries would fill the server's log.
-        self._discard_observer()
-        self._discard_workers()
+        self._discard_clients()
         _mirror.warn_of_fallback("a certificate or cipher that only redis-py accepts")
         return _unwatched(_script.ANY)
 
     def handle_error(self, error: Error | None) -> None:
-        """Examines a failure outside a judgement. Without restart protection there is no other."""
+        """Examines a failure outside a judgement."""
         if error is None:
             return
         # The whole message may contain the lock's name.
         details = [master.detail or "" for master in error.masters] or [str(error)]
-        if any(map(self.never_trusted, details)):
+        if not any(map(self.never_trusted, details)):
+            return
+
+        if self.mode == "off" or self.history.is_proxy:  # No observer will examine it.
             self.verdict = self.handle_untrusted()
+        else:
+            self._discard_clients()
+            self.verdict = Verdict()
 
     def _report(self, fault: Fault, message: str) -> None:
         self._faults.add(fault.kind)
