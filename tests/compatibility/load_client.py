@@ -85,8 +85,7 @@ class Client:
                 return
             await asyncio.sleep(workers.between)
             for _ in range(workers.rounds):
-                inner = self.job_async(workers, index, hold, level + 1)
-                await (asyncio.gather(inner) if workers.nesting == "other task" else inner)
+                await self.job_async(workers, index, hold, level + 1)
         finally:
             await held.release_async()
 

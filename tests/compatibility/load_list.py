@@ -20,8 +20,8 @@ class Workers:
     depth: int = 1
     # How long a job works before it takes its next lock.
     between: float = 0
-    # Who takes the inner locks: the worker, or another thread or task for which it waits.
-    nesting: Literal["same thread", "other thread", "other task"] = "same thread"
+    # Who takes the inner locks: the thread, or another one for which it waits.
+    nesting: Literal["same thread", "other thread"] = "same thread"
     # How many inner locks a job takes in turn.
     rounds: int = 1
     # Whether each runs only one job.
@@ -141,16 +141,6 @@ LOADS = (
         "100 pairs of 1 s, two threads",
         (Workers(100, (1,), wait=45, depth=2, nesting="other thread", once=True),),
         loses_to="0.1.4",
-    ),
-    # The one pair that the client can see gets a loan, which must not keep the others from theirs.
-    Load(
-        "99 pairs under gather, 1 in its own task",
-        (
-            Workers(1, (0.01,), wait=12, prefix="own", depth=2, between=0.5, once=True),
-            Workers(99, (0.01,), wait=12, depth=2, nesting="other task", once=True, delay=0.1),
-        ),
-        role_limit=-1,
-        tasks=True,
     ),
     Load("24 workers, 3 inner jobs each", (Workers(24, (0.2,), wait=20, depth=2, rounds=3),)),
     OWNERS,

@@ -143,8 +143,7 @@ impl Schedule {
 
     fn end_short_standstill(&mut self, depth: usize) {
         // One guess is enough, and leaves the other loan for a request that is known to need it.
-        let has_guessed = self.added > 0 || self.loans.iter().any(|loan| loan.depth == 0);
-        let is_second_guess = depth == 0 && has_guessed;
+        let is_second_guess = depth == 0 && self.is_raised();
         if is_second_guess || self.used >= self.limit + self.max_loans {
             return;
         }

@@ -176,20 +176,6 @@ async fn a_guess_does_not_delay_the_end_of_a_long_standstill() {
     );
 }
 
-/// The loan for the visible pair stays idle afterwards, since it serves no request of depth zero.
-#[tokio::test(start_paused = true)]
-async fn an_idle_loan_does_not_prevent_a_guess() {
-    let limit = default_limit(100);
-    let visible = tokio::spawn(burst(1, 2, 5).work(Arc::clone(&limit)));
-
-    let outcome = burst(99, 2, 5).hidden().run(limit).await;
-    visible.await.unwrap();
-    assert!(
-        outcome.took.as_secs() <= 4 && outcome.peak <= 82,
-        "{outcome:?}"
-    );
-}
-
 #[tokio::test(start_paused = true)]
 async fn nested_requests_finish_within_the_servers_connections() {
     for (load, standstills) in [
