@@ -2,8 +2,10 @@
 
 use super::draw::Dice;
 use super::draw::sick::{SICKNESSES, Sickness};
-use super::plan::{Data, FOREVER, Fault, Job, Kind, Millis, Plan};
-use super::regressions::{client, passes, passing_histories, plan};
+use super::plan::{
+    Data, Direction, FOREVER, Fault, Job, Kind, Millis, Plan, SICKNESS_NOTICED, Threads,
+};
+use super::regressions::{client, cut, passes, passing_histories, plan};
 
 /// One of the three masters has the lock's queue.
 #[test]
@@ -18,6 +20,31 @@ fn no_sick_master_delays_the_hand_overs() {
             Dice(0).add_sickness(&mut plan, master, sickness);
             assert!(plan.has_one_sick_master());
             passes(&plan);
+        }
+    }
+}
+
+/// A holder may lack its key on a healthy master, so that a waiter needs the sick one's vote to see
+/// the hold. That is rare, so the mean that `Latency` checks would hide it.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+fn no_hand_over_waits_for_a_retransmission() {
+    for seed in 0..8 {
+        for master in 0..3 {
+            let mut plan = Plan {
+                seed: 2 * seed,
+                duration: 11_000,
+                ..plan(vec![client(Job::Exclusive, 80, 1); 3], Vec::new())
+            };
+            Dice(seed).add_sickness(&mut plan, master, Sickness::Loss(Direction::Both));
+
+            for history in passing_histories(&plan) {
+                for (before, after) in history.holds.iter().zip(&history.holds[1..]) {
+                    let is_prompt =
+                        before.until < SICKNESS_NOTICED || after.from < before.until + 150;
+                    assert!(is_prompt, "seed {seed}: {before:?}, then {after:?}");
+                }
+            }
         }
     }
 }
@@ -37,6 +64,39 @@ fn a_sick_master_stands_in_for_one_that_dies() {
         for history in passing_histories(&plan) {
             let mut holds = history.holds.iter();
             assert!(holds.any(|hold| hold.from > DEATH + 100), "{sickness:?}");
+        }
+    }
+}
+
+/// Only the first client sees late replies, so only it joins a second queue, where it is always first.
+/// The others are slow to wake, as on a saturated host.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+fn a_waiter_that_doubts_a_recovered_home_does_not_overtake_slow_rivals() {
+    const HOLD: Millis = 600;
+    const RECOVERED: Millis = 6_500;
+
+    for master in 0..3 {
+        let cuts = [2_000, 4_500].map(|from| cut(Some(0), master, from, from + 1_200));
+        let mut plan = plan(vec![client(Job::Exclusive, HOLD, 1); 5], cuts.to_vec());
+        for client in 1..plan.clients.len() {
+            let pause = |from| Fault(Kind::Pause(client, Threads::All), from, from + 10);
+            plan.faults
+                .extend((RECOVERED..plan.duration).step_by(17).map(pause));
+        }
+
+        for history in passing_histories(&plan) {
+            let demands = || history.demands.iter();
+            // A shorter wait gives a head start that the pauses outlast.
+            let waited = demands().filter(|demand| demand.until - demand.from > 240);
+            let waited = Vec::from_iter(waited.filter(|demand| demand.from > RECOVERED));
+            assert!(waited.iter().any(|demand| demand.request.client == 0));
+
+            for later in waited {
+                let overtaken = demands()
+                    .find(|other| other.from + 50 < later.from && other.until > later.until);
+                assert!(overtaken.is_none(), "{later:?} overtook {overtaken:?}");
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 //! the subscription and the writer marks that those call for.
 
 use super::super::readers::WriterMarks;
-use super::{Acquisition, conflicting_keys, conflicts_to_read};
+use super::{Acquisition, Attempted, conflicting_keys, conflicts_to_read};
 use crate::engine::{LockState, Obstacle, QueueEntry, Refusal, Subscription, Ticket};
 use crate::error::Error;
 use crate::master::KeyState;
@@ -104,10 +104,15 @@ impl Queued<'_, '_> {
         }
 
         while self.pause().await? {
+            let may_abandon = self.waiter.may_abandon() && self.acquisition.watched().len() == 1;
             let acquisition = &mut *self.acquisition;
             let may_guess = self.ticket.is_none();
             let attempted = match acquisition.slots {
                 Some(slots) => Box::pin(acquisition.attempt_any_slot(slots, may_guess)).await,
+                None if may_abandon => match Box::pin(self.attempt_until_release()).await {
+                    Some(attempted) => attempted,
+                    None => continue,
+                },
                 None => acquisition.attempt().await,
             };
             match attempted? {
@@ -120,6 +125,26 @@ impl Queued<'_, '_> {
             }
         }
         Ok(None)
+    }
+
+    /// Makes an attempt that waits for slow masters. Returns `None`, and rolls it back, if a release
+    /// makes their votes unnecessary. Its keys would otherwise block everyone until they answer.
+    async fn attempt_until_release(&mut self) -> Option<Attempted> {
+        let (waiter, entry) = (&mut self.waiter, &self.entry);
+        let released = async {
+            while waiter.needs_slow_votes() {
+                entry.mailbox.posted().await;
+                for event in entry.mailbox.take() {
+                    waiter.handle_event(event, || entry.waits_for_own(), clock::now());
+                }
+            }
+            waiter.handle_abandoned(clock::now());
+        };
+        tokio::select! {
+            biased;
+            attempted = self.acquisition.attempt() => Some(attempted),
+            () = released => None,
+        }
     }
 
     /// Whether a new head should leave the next attempt to a waiter with more time. In a steady stream

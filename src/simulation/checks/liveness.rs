@@ -253,13 +253,25 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
     });
     let idle = Vec::from_iter(after_warm_up.map(idle));
     let mean = idle.iter().sum::<Millis>().checked_div(idle.len() as u64)?;
-    (mean > 5 * round_trip).then(|| Violation {
+
+    // Beside a sick master, a waiter may first let a rival go ahead for a share of the last hold.
+    let head_start = match plan.has_one_sick_master() {
+        true => mean_hold(history) / 16,
+        false => 0,
+    };
+    (mean > 5 * round_trip + head_start).then(|| Violation {
         check: Check::Latency,
         at: plan.duration,
         detail: format!(
             "a free lock took {mean} ms on average, with a round trip of {round_trip} ms"
         ),
     })
+}
+
+fn mean_hold(history: &History) -> Millis {
+    let ended = history.holds.iter().filter(|hold| hold.until != FOREVER);
+    let lengths = Vec::from_iter(ended.map(|hold| hold.until - hold.from));
+    lengths.iter().sum::<Millis>() / lengths.len().max(1) as u64
 }
 
 /// The intervals in which each lock was held.

@@ -11,11 +11,13 @@
 //!    change, each followed by [`poll`](Waiter::poll), until that returns an attempt. The `wants_*`
 //!    getters say what the waiter must hold on the masters meanwhile.
 //! 3. After a refusal: [`handle_refusal`](Waiter::handle_refusal), [`handle_conflicts`](Waiter::handle_conflicts)
-//!    if it asks for them, and [`schedule`](Waiter::schedule). Then step 2 again.
+//!    if it asks for them, and [`schedule`](Waiter::schedule). Then step 2 again, which also follows
+//!    [`handle_abandoned`](Waiter::handle_abandoned).
 //!
 //! Invariant: a waiter that could not take a free lock holds nothing that delays others.
 
 mod census;
+mod head_start;
 mod place;
 pub(crate) mod room;
 
@@ -26,11 +28,8 @@ use crate::quorum::{
     AcquireOutcome, Fanout, Members, Moment, Next, Retry, Standing, Tally, WaitPolicy, Waiting,
     expected_free,
 };
+use head_start::HeadStart;
 use std::time::Duration;
-
-/// How long a waiter with a contested turn lets a rival go first. It covers the rival's wake-up on a
-/// busy host, and is what each hand-over costs if there is no such rival.
-const HEAD_START: Duration = Duration::from_millis(5);
 
 /// Where a waiter stands in the queue that handles share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,8 +141,8 @@ pub(crate) struct Waiter {
     /// The masters that denied the latest vote, if that ended without the slow ones. Cleared once a
     /// key in the way is seen to have gone, which shows that the split was a race.
     split_by: Members,
-    /// When a contested attempt that is due may begin.
-    yields_until: Option<Moment>,
+    /// Present while the position is contested.
+    head_start: Option<HeadStart>,
 }
 
 impl Waiter {
@@ -157,7 +156,7 @@ impl Waiter {
             behind_own: false,
             reconnected: false,
             split_by: Members::NONE,
-            yields_until: None,
+            head_start: None,
         }
     }
 
@@ -179,6 +178,16 @@ impl Waiter {
         held_locally: impl FnOnce() -> bool,
         now: Moment,
     ) {
+        // Once an attempt is due, further notifications must not keep postponing it.
+        if matches!(
+            event,
+            WaiterEvent::Released(..) | WaiterEvent::ReleasedLocally
+        ) && let Some(head_start) = &mut self.head_start
+            && self.waiting.release_tracker().due().is_none()
+        {
+            head_start.handle_release(now);
+        }
+
         match event {
             WaiterEvent::Subscribed(master) => {
                 self.waiting.release_tracker().handle_confirmed(master, now)
@@ -207,6 +216,8 @@ impl Waiter {
 
     pub(crate) fn handle_position(&mut self, position: Position, now: Moment) {
         self.position = position;
+        self.head_start = (position == Position::Contested)
+            .then(|| self.head_start.unwrap_or(HeadStart::new(now)));
         self.waiting.handle_queue(
             matches!(position, Position::Joining | Position::Behind(_)),
             now,
@@ -298,14 +309,13 @@ impl Waiter {
             Next::GiveUp => Step::GiveUp,
             Next::PauseUntil(due) if due > now => Step::SleepUntil(due),
             Next::PauseUntil(_) => {
-                if self.position == Position::Contested && !self.waiting.is_last() {
-                    let until = *self.yields_until.get_or_insert(now.plus(HEAD_START));
-                    if now < until && until < self.deadline().minus(HEAD_START) {
-                        return Step::SleepUntil(until);
-                    }
+                if let Some(head_start) = self.head_start
+                    && !self.waiting.is_last()
+                    && let Some(until) = head_start.yields_until(now, self.deadline())
+                {
+                    return Step::SleepUntil(until);
                 }
 
-                self.yields_until = None;
                 self.behind_own = false;
                 self.fanout = self.waiting.begin_try(now);
                 // The first in line has no rivals to probe for.
@@ -329,6 +339,17 @@ impl Waiter {
     /// Whether only a slow master can tell if the keys in the way belong to a holder.
     pub(crate) fn needs_slow_votes(&self) -> bool {
         !self.split_by.is_empty()
+    }
+
+    /// Whether to abandon the attempt that is due if events show that it no longer
+    /// [needs slow votes](Self::needs_slow_votes).
+    pub(crate) fn may_abandon(&self) -> bool {
+        self.needs_slow_votes() && !self.waiting.is_last()
+    }
+
+    /// The attempt was rolled back before it was decided, so the next is due at once.
+    pub(crate) fn handle_abandoned(&mut self, now: Moment) {
+        self.waiting.release_tracker().handle_local_release(now);
     }
 
     /// Whether to have a place in the queue that handles share.
@@ -360,6 +381,8 @@ impl Waiter {
 mod tests {
     use super::*;
 
+    const HEAD_START: Duration = head_start::SHORTEST;
+
     fn first_step(position: Position, policy: WaitPolicy) -> (Waiter, Step) {
         let retry = Retry::new(HEAD_START, HEAD_START);
         let mut waiter = Waiter::begin(retry, policy, 3, Moment::ZERO);
@@ -374,6 +397,19 @@ mod tests {
         let (mut waiter, step) = first_step(Position::Contested, WaitPolicy::Forever);
         assert_eq!(step, Step::SleepUntil(later));
         assert_eq!(waiter.poll(later), Step::Attempt(Fanout::All));
+    }
+
+    #[test]
+    fn a_stream_of_releases_postpones_a_contested_attempt_once() {
+        let at = |millis| Moment::ZERO.plus(Duration::from_millis(millis));
+        let (mut waiter, _) = first_step(Position::Contested, WaitPolicy::Forever);
+        for (release, millis) in [(1, 320), (2, 330), (3, 340)] {
+            for master in 0..3 {
+                waiter.handle_event(WaiterEvent::Released(master, release), || false, at(millis));
+            }
+        }
+        assert_eq!(waiter.poll(at(339)), Step::SleepUntil(at(340)));
+        assert_eq!(waiter.poll(at(340)), Step::Attempt(Fanout::All));
     }
 
     #[test]
