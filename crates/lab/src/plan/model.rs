@@ -18,6 +18,8 @@ pub(crate) struct LockModel {
     pub(crate) plain: u8,
     /// A bit for each client that takes a read lock.
     pub(crate) readers: u8,
+    /// A bit for each client that presents its fencing token only when it writes.
+    pub(crate) unfenced_reads: u8,
     /// The size of the semaphore, if it is one.
     pub(crate) permits: Option<usize>,
     pub(crate) period: Option<Period>,
@@ -80,6 +82,11 @@ impl LockModel {
 
     pub(crate) fn is_reader(&self, client: u8) -> bool {
         client < 8 && self.readers >> client & 1 == 1
+    }
+
+    /// Whether a client that has a fencing token presents it when it reads.
+    pub(crate) fn fences_reads(&self, client: u8) -> bool {
+        client >= 8 || self.unfenced_reads >> client & 1 == 0
     }
 
     /// Whether several clients may hold the lock at once.

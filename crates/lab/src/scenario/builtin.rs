@@ -47,6 +47,7 @@ embed! {
         "payment-five-masters",
         "payment-paused-holder",
         "payment-fenced",
+        "payment-fenced-writes",
         "payment-idempotency-key",
     ]
     Debate: [

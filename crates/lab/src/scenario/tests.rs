@@ -44,6 +44,22 @@ fn scenario_fails_without_the_rule_it_credits() {
     broken_without("antirez-3-slewed", run_into::<NoDrift>, Claim::OneHolder);
 }
 
+#[test]
+fn a_fenced_read_prevents_the_second_charge_that_fenced_writes_allow() {
+    let mut scenario = file("payment-fenced-writes").unwrap().clone();
+    assert_eq!(
+        scenario.run().findings.verdict(Claim::Once),
+        Verdict::Broken
+    );
+
+    scenario
+        .apply(&["b.fence-reads=on".parse().unwrap()])
+        .unwrap();
+    let findings = scenario.run().findings;
+    assert_eq!(findings.verdict(Claim::Once), Verdict::Upheld);
+    assert_eq!(findings.verdict(Claim::InOrder), Verdict::Upheld);
+}
+
 /// Covers every claim, not only those that the scenario lists.
 #[test]
 fn where_all_assumptions_are_kept_nothing_at_all_breaks() {

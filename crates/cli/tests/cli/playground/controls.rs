@@ -166,7 +166,7 @@ fn the_playground_works_around_unapplied_text() {
 fn the_playground_works_with_a_short_menu_explained_switches_and_a_short_legend() {
     let (_server, mut page) = open("");
     let offered = "querySelectorAll('optgroup:not([hidden]) option').length";
-    assert_eq!(page.get("#scenario", offered), 14);
+    assert_eq!(page.get("#scenario", offered), 15);
     page.shows("label:has(#watchdog)", "extends");
     page.shows("label:has(#restarts)", "restarted master");
     page.shows(".legend", "violation");

@@ -221,6 +221,14 @@ pub(super) const CLIENT: &[Key<ClientSpec>] = &[
     key!("try-once", plan.once, Flag),
     key!("watchdog", plan.watchdog, Flag),
     key!("fenced", plan.fenced, Flag),
+    Key {
+        name: "fence-reads",
+        read: |client, value, size| {
+            Flag.read(value, size)
+                .map(|is_on| client.has_unfenced_reads = !is_on)
+        },
+        write: |client, _| Some((!client.has_unfenced_reads).into()),
+    },
     key!("shared", is_reader, Flag),
     key!("clock-offset", clock_ahead_ms, Step),
 ];

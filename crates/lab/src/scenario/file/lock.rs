@@ -13,6 +13,8 @@ pub(super) struct ClientSpec {
     /// Whether it is the plain client of the Redlock specification, which locks all its masters.
     pub(super) is_plain: bool,
     pub(super) is_reader: bool,
+    /// Whether it presents its fencing token only when it writes.
+    pub(super) has_unfenced_reads: bool,
     pub(super) clock_ahead_ms: i64,
 }
 
@@ -161,6 +163,7 @@ impl ScenarioFile {
         {
             model.plain |= u8::from(client.is_plain) << index;
             model.readers |= u8::from(client.is_reader) << index;
+            model.unfenced_reads |= u8::from(client.has_unfenced_reads) << index;
             model.clocks_ahead[index] = client.clock_ahead_ms;
         }
         model

@@ -108,8 +108,8 @@ impl ScenarioFile {
 
     /// The simulator's input.
     ///
-    /// A plan cannot express `lock = "redlock"`, permits, read locks, periods or a group: only
-    /// [`run`](Self::run) simulates those.
+    /// A plan cannot express `lock = "redlock"`, `fence-reads = false`, permits, read locks, periods
+    /// or a group: only [`run`](Self::run) simulates those.
     pub fn plan(&self) -> Plan {
         Plan {
             seed: self.seed,
@@ -187,6 +187,7 @@ impl ScenarioFile {
             ClientSpec {
                 plan: client,
                 is_plain,
+                has_unfenced_reads,
                 clock_ahead_ms,
                 ..
             },
@@ -230,6 +231,10 @@ impl ScenarioFile {
                 (
                     !has_fence && (resource.fence || *is_plain && client.fenced),
                     "has no fencing token, so the account cannot check one",
+                ),
+                (
+                    !has_fence && *has_unfenced_reads,
+                    "has no fencing token, so it ignores fence-reads",
                 ),
                 (
                     resource.token && !client.recipe.has_owner_token(),

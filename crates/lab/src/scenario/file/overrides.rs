@@ -60,7 +60,8 @@ impl Override {
     /// Applies changes to a random plan, whose clients and faults cannot be named in advance.
     pub(crate) fn apply_to_random(changes: &[Self], plan: Plan) -> Result<ScenarioFile, FileError> {
         let mut file = ScenarioFile::from_plan(plan);
-        let client = || names(CLIENT).filter(|name| !["shared", "clock-offset"].contains(name));
+        let beyond_a_plan = ["fence-reads", "shared", "clock-offset"];
+        let client = || names(CLIENT).filter(|name| !beyond_a_plan.contains(name));
         let valid = || names(SETTING).chain(client()).chain(SHORTHANDS);
         for change in changes {
             if !valid().any(|name| name == change.key) {

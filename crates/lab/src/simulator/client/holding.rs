@@ -149,7 +149,9 @@ impl<R: Rules> Holding<R> {
     fn ask_resource(&mut self, env: &mut Environment, job: u8, charges: bool) {
         self.work = Work::Asks;
         let at = env.resource_arrives(self.token.client, charges);
-        let (token, fence) = (self.token, self.fence);
+        let token = self.token;
+        let presents_fence = charges || env.model.fences_reads(token.client);
+        let fence = self.fence.filter(|_| presents_fence);
         env.at(
             at,
             Scheduled::Resource {
