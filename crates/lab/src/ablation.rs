@@ -213,8 +213,8 @@ pub fn all() -> impl Iterator<Item = &'static Ablation> {
 }
 
 /// The simulator without this rule, or with all rules.
-pub(crate) fn simulator(without: Option<&Ablation>) -> Simulator {
-    let row = without.and_then(|rule| ROWS.iter().find(|row| row.0.name == rule.name));
+pub(crate) fn simulator(without: Option<&str>) -> Simulator {
+    let row = without.and_then(|name| ROWS.iter().find(|row| row.0.name == name));
     row.map_or(simulate::<All>, |row| row.1)
 }
 

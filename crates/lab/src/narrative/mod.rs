@@ -4,6 +4,7 @@
 //! group becomes a sentence (`narrator`). `steps` orders them and collapses repetition. Verdicts
 //! come from the [findings](crate::claims::Findings); this module checks nothing.
 
+mod admission;
 mod exchange;
 mod fault;
 mod group;
@@ -20,11 +21,13 @@ mod summary;
 mod tests;
 mod work;
 
+pub(crate) use admission::{Quarantine, admission_results, quarantines};
 pub use exchange::Exchange;
 pub use fault::{is_alike, label, targets_of};
 pub use sentence::{Part, Sentence, Who, exact, moment, span};
-pub(crate) use settings::describe_fault;
+pub(crate) use settings::{describe_fault, drifting_clocks, rate};
 pub use settings::{details, setting};
+pub(crate) use spans::checked_fence;
 pub use spans::{FaultInterval, HoldInterval, KeyInterval};
 pub use steps::Step;
 pub(crate) use summary::skipped_quarantine;
@@ -41,6 +44,7 @@ use self::narrator::Narrator;
 use crate::claims::Findings;
 use crate::history::History;
 use crate::plan::{FaultKind, Plan};
+use crate::simulator::AdmissionResult;
 use std::fmt;
 
 /// A readable trace of a history, with the intervals needed to draw its timeline.
@@ -62,6 +66,17 @@ pub struct Narrative {
 
 /// Builds the trace of a history, marking the violations in `findings`.
 pub fn narrate(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
+    let admissions = admission_results(plan, &findings.model, history);
+    narrate_with(plan, history, findings, &admissions)
+}
+
+/// Like [`narrate`], for a caller that also needs the [`admission_results`].
+pub(crate) fn narrate_with(
+    plan: &Plan,
+    history: &History,
+    findings: &Findings,
+    admissions: &[AdmissionResult],
+) -> Narrative {
     let exchanges = Exchanges::pair(plan, history, !findings.model.is_ordinary());
     let holds = spans::hold_intervals(plan, history);
     let keys = spans::keys(plan, history);
@@ -74,6 +89,7 @@ pub fn narrate(plan: &Plan, history: &History, findings: &Findings) -> Narrative
         hold_intervals: &holds,
         keys: &keys,
         fault_intervals: &faults,
+        admissions,
     };
     let summary = summary::summary(&narrator, findings);
     let steps = steps::steps(&narrator, findings, &exchanges);

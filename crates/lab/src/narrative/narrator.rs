@@ -8,6 +8,7 @@ use super::spans::{FaultInterval, HoldInterval, KeyInterval, lasting};
 use crate::claims::{Break, Claim};
 use crate::history::{Effect, Event, EventKind, History, RequestKind, TokenId};
 use crate::plan::{FaultKind, LockModel, LockStrategy, Persistence, Plan};
+use crate::simulator::AdmissionResult;
 use crate::time::Time;
 use quorumlock::quorum::Loss;
 use std::collections::BTreeSet;
@@ -24,6 +25,8 @@ pub(super) struct Narrator<'a> {
     pub(super) keys: &'a [KeyInterval],
     /// The intervals in which a fault was active.
     pub(super) fault_intervals: &'a [FaultInterval],
+    /// What the clients concluded from the masters' markers, if that is known.
+    pub(super) admissions: &'a [AdmissionResult],
 }
 
 impl Narrator<'_> {
@@ -106,19 +109,6 @@ impl Narrator<'_> {
             ),
             None => text,
         }
-    }
-
-    fn admission(&self, bundle: &Bundle, of: u8) -> String {
-        let asked = self.exchanges(bundle, RequestKind::Admit);
-        let masters = self.masters(asked.map(|exchange| exchange.message.master).collect());
-        let a = client(of);
-        let result = match self.events(bundle).find_map(Event::misled_client) {
-            Some(_) => {
-                ". It finds no sign of earlier use and assumes a new deployment, which needs no quarantine"
-            }
-            None => "",
-        };
-        format!("{a} checks whether {masters} may vote{result}")
     }
 
     fn holds(&self, bundle: &Bundle, token: TokenId) -> String {

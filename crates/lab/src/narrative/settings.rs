@@ -3,7 +3,10 @@
 //! Defaults are omitted, except for the basics such as the number of masters and the TTL.
 
 use super::fault;
-use super::sentence::{Sentence, capital_number, client, list, master, number, span, uncapitalize};
+use super::sentence::{
+    Name, Sentence, Who, capital_number, client, list, master, masters_among, number, span,
+    uncapitalize,
+};
 use crate::history::RequestKind;
 use crate::plan::{
     ClientPlan, Expiry, Fault, FaultKind, Jobs, List, LockStrategy, Persistence, Plan, Setting,
@@ -315,8 +318,46 @@ fn is_whole(list: &List, plan: &Plan) -> bool {
     masters.eq(0..plan.setting.masters)
 }
 
+/// Every participant whose clock does not run at the true rate, with its drift in parts per million.
+pub(crate) fn drifting_clocks(plan: &Plan) -> impl Iterator<Item = (Who, i32)> {
+    let clients = (0..).zip(&plan.clients);
+    let clients = clients.map(|(me, client)| (Who::Client(me), client.clock_ppm));
+
+    let masters = (0..)
+        .zip(plan.setting.clocks_ppm)
+        .take(plan.setting.masters);
+    let masters = masters.map(|(index, ppm)| (Who::Master(index), ppm));
+
+    clients.chain(masters).filter(|(_, ppm)| *ppm != 0)
+}
+
+/// Describes the clocks that drift, or returns `None` if all are exact.
+pub(super) fn describe_drift(plan: &Plan) -> Option<String> {
+    let (owners, rates): (Vec<Who>, Vec<i32>) = drifting_clocks(plan).unzip();
+    let (slowest, fastest) = (*rates.iter().min()?, *rates.iter().max()?);
+    if slowest != fastest {
+        let (slowest, fastest) = (rate(slowest), rate(fastest));
+        return Some(format!("Clocks run between {slowest} and {fastest}"));
+    }
+
+    let masters = owners.iter().filter_map(|who| match who {
+        Who::Master(index) => Some(*index),
+        Who::Client(_) | Who::Account => None,
+    });
+    let masters: Vec<u8> = masters.collect();
+    let names = match masters.len() == owners.len() {
+        true => masters_among(masters, plan.setting.masters),
+        false => list(owners.iter().copied().map(Name)),
+    };
+
+    Some(match owners.len() {
+        1 => format!("The clock of {names} runs {}", rate(fastest)),
+        _ => format!("The clocks of {names} run {}", rate(fastest)),
+    })
+}
+
 /// Formats a clock's drift.
-fn rate(ppm: i32) -> String {
+pub(crate) fn rate(ppm: i32) -> String {
     match ppm < 0 {
         true => format!("{} % slow", percent(ppm.saturating_neg())),
         false => format!("{} % fast", percent(ppm)),

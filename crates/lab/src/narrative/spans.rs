@@ -93,6 +93,15 @@ pub(super) fn hold_intervals(plan: &Plan, history: &History) -> Vec<HoldInterval
     hold_intervals
 }
 
+/// The fencing token of an attempt's hold, if it has one and the account checks it.
+pub(crate) fn checked_fence(plan: &Plan, holds: &[HoldInterval], token: TokenId) -> Option<u64> {
+    if !plan.setting.resource.fence {
+        return None;
+    }
+    let hold = holds.iter().find(|hold| hold.token == token)?;
+    (hold.fence != 0).then_some(hold.fence)
+}
+
 fn begin(token: TokenId, from: Time, until: Time, fence: u64) -> HoldInterval {
     HoldInterval {
         token,

@@ -3,7 +3,7 @@
 use super::fault;
 use super::narrator::Narrator;
 use super::sentence::{Name, Sentence, capital_number, client, list, master, moment, uncapitalize};
-use super::settings::describe_quorum;
+use super::settings::{describe_drift, describe_quorum};
 use crate::claims::{Break, Claim, Findings};
 use crate::history::{Effect, Event, EventKind, TokenId};
 use crate::plan::{FaultKind, List, LockStrategy};
@@ -135,7 +135,9 @@ impl Narrator<'_> {
             format!("{}, at {}", uncapitalize(&injected), moment(at))
         });
         let phrases: Vec<String> = phrases.collect();
+        let drift = describe_drift(self.plan);
         let faults = match phrases.len() {
+            0 if drift.is_some() => "No other fault was injected".to_owned(),
             0 => "No fault was injected".to_owned(),
             1 => format!("One fault was injected: {}", phrases[0]),
             count => {
@@ -148,7 +150,7 @@ impl Narrator<'_> {
                 format!("{count} faults were injected{text}")
             }
         };
-        let text = [Some(who), quorum, self.group(), Some(faults)];
+        let text = [Some(who), quorum, self.group(), drift, Some(faults)];
         text.iter()
             .flatten()
             .map(|text| Sentence::read(text))

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::claims::{Claim, Judge};
+use crate::history::RequestKind;
 use crate::plan::{ClientPlan, Direction, Fault, FaultKind, Jobs, Setting, Trigger};
 use crate::rules::All;
 use crate::search::{World, draw};
@@ -254,6 +255,53 @@ fn narrative_matches_the_history() {
         &["appendfsync always", "has lost no data"],
         &["losing the key"],
     );
+    check(
+        "drift-beyond",
+        &["The clocks of all five masters run 5 % fast. No other fault was injected."],
+        &["No fault"],
+    );
+    check(
+        "antirez-3-slewed",
+        &["The clock of M3 runs 0.5 % fast. "],
+        &[],
+    );
+}
+
+#[test]
+fn a_quarantine_covers_the_attempts_that_leave_its_master_out() {
+    let file = crate::scenario::file("antirez-4-delayed").unwrap();
+    let outcome = file.run();
+    let results = admission_results(&outcome.plan, &outcome.findings.model, &outcome.history);
+    let [quarantine] = quarantines(&outcome.history, &results)[..] else {
+        panic!("{results:?}");
+    };
+    assert_eq!(quarantine.master, 2);
+
+    // Client b starts after the restart.
+    let narrative = narrate(&outcome.plan, &outcome.history, &outcome.findings);
+    let asks = |master: u8| {
+        let requests = narrative.exchanges.iter().filter(move |exchange| {
+            let message = exchange.message;
+            (message.token.client, message.master, message.kind) == (1, master, RequestKind::Set)
+        });
+        requests.filter_map(|exchange| exchange.sent).min().unwrap()
+    };
+    assert!((quarantine.from..quarantine.until).contains(&asks(3)));
+    assert!(quarantine.until <= asks(2));
+
+    for answer in ["M3 may not yet", "no, it is in quarantine until"] {
+        assert!(narrative.to_string().contains(answer), "{narrative}");
+    }
+}
+
+#[test]
+fn a_history_that_cannot_be_repeated_gets_no_answer_about_votes() {
+    let mut outcome = crate::scenario::file("antirez-4-delayed").unwrap().run();
+    outcome.plan.seed += 1;
+
+    let trace = narrate(&outcome.plan, &outcome.history, &outcome.findings).to_string();
+    assert!(trace.contains("may vote\n"), "{trace}");
+    assert!(!trace.contains("may vote:"), "{trace}");
 }
 
 #[test]

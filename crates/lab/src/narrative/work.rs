@@ -3,6 +3,7 @@
 use super::grouping::{Bundle, Topic};
 use super::narrator::Narrator;
 use super::sentence::{client, moment, span};
+use super::spans::checked_fence;
 use crate::history::{Answer, Event, EventKind, TokenId};
 use crate::plan::FaultKind;
 use crate::time::Time;
@@ -94,8 +95,17 @@ impl Narrator<'_> {
             Answer::Again => ": already paid".to_owned(),
             Answer::Stale => ": rejected as a stale holder".to_owned(),
         };
+
+        let presented = match checked_fence(self.plan, self.hold_intervals, token) {
+            None => String::new(),
+            Some(fence) if self.model.fences_reads(token.client) => {
+                format!(", presenting token {fence}")
+            }
+            Some(_) => " without presenting its token".to_owned(),
+        };
+
         format!(
-            "{} reads the status of {}{found}",
+            "{} reads the status of {}{presented}{found}",
             client(token.client),
             self.job(job)
         )

@@ -27,6 +27,8 @@ pub(crate) struct LockModel {
     /// How many milliseconds each client's wall clock is ahead.
     pub(crate) clocks_ahead: [i64; 8],
     pub(crate) group: Option<Group>,
+    /// The name of the rule that a scenario disables, by which its run can be repeated.
+    pub(crate) without: Option<&'static str>,
     /// Whether the run is a scenario's, which may have more events than a random history.
     pub(crate) is_scenario: bool,
 }

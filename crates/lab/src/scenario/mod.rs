@@ -121,10 +121,7 @@ impl Scenario {
     pub fn run(&self, seed: Option<u64>) -> Outcome {
         let mut plan = (self.plan)();
         plan.seed = seed.unwrap_or(plan.seed);
-        let model = LockModel {
-            group: file(self.name).and_then(|file| file.model().group),
-            ..LockModel::default()
-        };
+        let model = file(self.name).map(ScenarioFile::model).unwrap_or_default();
         Outcome::of(plan, model, self.run)
     }
 

@@ -5,6 +5,7 @@
 //!
 //! A connection is addressed by a client and a `slot`, an index into that client's list of masters.
 
+use super::client::AdmissionResult;
 use super::kinds::Kinds;
 use super::message::{Call, Command, ConnectionId, Reply, Scheduled};
 use crate::history::{Effect, Event, EventKind, Message, TokenId};
@@ -38,6 +39,8 @@ pub(crate) struct Environment {
     pub(crate) now: Time,
     pub(crate) draws: SeededRng,
     pub(crate) events: Vec<Event>,
+    /// Filled only for a scenario, whose trace shows them.
+    pub(crate) admissions: Vec<AdmissionResult>,
     /// The event queue, latest first. Most new events are due soon and so are inserted near the
     /// end.
     due: Vec<(Time, Scheduled)>,
@@ -81,6 +84,7 @@ impl Environment {
             now: Time::ZERO,
             draws: SeededRng::new(plan.seed),
             events,
+            admissions: Vec::new(),
             due: Vec::with_capacity(64),
             backlog: BTreeMap::new(),
             least_delay,

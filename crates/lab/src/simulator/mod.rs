@@ -14,6 +14,7 @@ mod resource;
 mod tests;
 
 use self::client::Client;
+pub(crate) use self::client::{AdmissionResult, Eligibility};
 use self::environment::Environment;
 use self::master::{Key, Master};
 use self::message::{Call, Command, ConnectionId, Scheduled};
@@ -43,10 +44,17 @@ pub fn run_into<R: Rules>(plan: &Plan, history: &mut History) {
 }
 
 /// [`simulate`], instantiated with a rule set.
-pub(crate) type Simulator = fn(&Plan, &LockModel, &mut History);
+pub(crate) type Simulator = fn(&Plan, &LockModel, &mut History) -> Vec<AdmissionResult>;
 
 /// Like [`run_into`], for any kind of lock.
-pub(crate) fn simulate<R: Rules>(plan: &Plan, model: &LockModel, history: &mut History) {
+///
+/// For a scenario it also returns what the clients concluded from the masters' markers, which a
+/// history does not record.
+pub(crate) fn simulate<R: Rules>(
+    plan: &Plan,
+    model: &LockModel,
+    history: &mut History,
+) -> Vec<AdmissionResult> {
     let mut events = std::mem::take(&mut history.events);
     events.clear();
     let mut world = World::<R>::new(plan, model, events);
@@ -54,6 +62,7 @@ pub(crate) fn simulate<R: Rules>(plan: &Plan, model: &LockModel, history: &mut H
     // Events past the time limit were not executed.
     history.ended = world.env.now.min(plan.setting.ends);
     history.events = world.env.events;
+    world.env.admissions
 }
 
 /// A random history with more events is stopped, because a search runs millions of them.

@@ -152,6 +152,7 @@ impl ScenarioFile {
                 nodes,
                 replica_returns,
             }),
+            without: self.without.map(|rule| rule.name),
             is_scenario: true,
             ..LockModel::default()
         };

@@ -125,7 +125,8 @@ impl ScenarioFile {
 
     /// Simulates `plan` under this scenario's rules.
     pub(super) fn simulate(&self, plan: &Plan, history: &mut History) {
-        ablation::simulator(self.without)(plan, &self.model(), history);
+        let model = self.model();
+        ablation::simulator(model.without)(plan, &model, history);
     }
 
     /// Runs the scenario, beyond its time limit if a fault has not played out by then.

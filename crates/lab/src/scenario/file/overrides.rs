@@ -107,7 +107,6 @@ impl ScenarioFile {
                     ..file.plan()
                 },
                 file.model(),
-                file.without.map(|rule| rule.name),
             )
         };
         if input(&changed) != input(self) {

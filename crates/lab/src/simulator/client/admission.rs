@@ -7,12 +7,14 @@
 use super::super::environment::Environment;
 use super::super::master::{Master, admission_config};
 use super::super::message::{Call, Command, MarkerRequest, Reply, Scheduled};
+use super::Client;
 use crate::history::{RequestKind, TokenId};
 use crate::plan::{ClientPlan, List, LockStrategy, MAX_MASTERS, Setting};
 use crate::rules::Rules;
+use crate::time::Time;
 use quorumlock::quorum::{
     self, Admission, CleanupQueue, Drift, Known, Marker, MarkerEditor, Moment, Observation,
-    Reading, RestartPolicy, ServerTime,
+    Reading, RestartPolicy, ServerTime, Verdict,
 };
 use std::time::Duration;
 
@@ -20,6 +22,49 @@ use std::time::Duration;
 const RECONNECT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(50));
 /// When to ask again after a master has rejected an admission request.
 const RETRY_AFTER: Duration = RECONNECT.1;
+
+/// What a client concluded from a master's reply to an admission request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AdmissionResult {
+    /// The index of the event in which the reply arrived.
+    pub(crate) event: usize,
+    pub(crate) master: u8,
+    pub(crate) eligibility: Eligibility,
+}
+
+/// Whether a master may vote, in true time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Eligibility {
+    MayVote,
+    QuarantinedUntil(Time),
+    Undecided,
+}
+
+impl<R: Rules> Client<R> {
+    /// Records the conclusion from the reply that was just handled.
+    pub(super) fn record_admission(&self, env: &mut Environment, slot: usize) {
+        if !env.model.is_scenario {
+            return;
+        }
+
+        let eligibility = match self.masters.admission.verdict(slot, self.now(env)) {
+            Verdict::Counts | Verdict::Unwatched => Eligibility::MayVote,
+            // A master with an unknown past waits out the same period.
+            Verdict::QuarantinedUntil(end) | Verdict::Undecided { until: Some(end) } => {
+                Eligibility::QuarantinedUntil(self.clock.when(end.as_nanos()))
+            }
+            Verdict::Undecided { until: None } | Verdict::Away | Verdict::Spoilt(_) => {
+                Eligibility::Undecided
+            }
+        };
+
+        env.admissions.push(AdmissionResult {
+            event: env.events.len().saturating_sub(1),
+            master: self.plan.list.master(slot),
+            eligibility,
+        });
+    }
+}
 
 /// What a client knows of its masters.
 pub(super) struct Masters<R: Rules> {
@@ -80,7 +125,7 @@ impl<R: Rules> Masters<R> {
         for slot in 0..connected {
             if known.admission.poll(slot, now).is_some() {
                 let master = &masters[usize::from(list.master(slot))];
-                known.handle_reading(slot, &master.reading(crate::time::Time::ZERO), now);
+                known.handle_reading(slot, &master.reading(Time::ZERO), now);
             }
         }
         known

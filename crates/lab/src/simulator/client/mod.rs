@@ -23,6 +23,7 @@ mod holding;
 mod kinds;
 mod naive;
 pub(super) use admission::reconnect;
+pub(crate) use admission::{AdmissionResult, Eligibility};
 mod acquiring;
 mod releasing;
 mod restoring;
@@ -189,7 +190,10 @@ impl<R: Rules> Client<R> {
         }
         match (call.kind, &mut self.stage) {
             (_, Stage::Naive(naive)) => naive.handle_answer(slot, call, &reply),
-            (RequestKind::Admit, _) => self.masters.handle_marker(slot, reply, now),
+            (RequestKind::Admit, _) => {
+                self.masters.handle_marker(slot, reply, now);
+                self.record_admission(env, slot);
+            }
             (RequestKind::Undo, _) => self.masters.acknowledge_delete(slot, call.token),
             (RequestKind::Listen, _) => {
                 if let Some(waiting) = &mut self.waiting {

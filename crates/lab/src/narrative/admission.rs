@@ -1,0 +1,152 @@
+//! Tells which masters a client lets vote, and which it quarantines.
+//!
+//! A history has the requests for a master's marker, but not what the client concluded. Its format
+//! and fingerprint are released, so the conclusions come from simulating the run again. They are
+//! used only if that gives the same events.
+
+use super::grouping::Bundle;
+use super::narrator::Narrator;
+use super::sentence::{client, moment};
+use crate::ablation;
+use crate::history::{Event, EventKind, History, RequestKind};
+use crate::plan::{LockModel, Plan};
+use crate::simulator::{AdmissionResult, Eligibility};
+use crate::time::Time;
+use std::collections::BTreeMap;
+
+/// An interval in which clients kept a master from voting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Quarantine {
+    pub(crate) master: u8,
+    /// The index of the event in which the first client learned of it.
+    pub(crate) event: usize,
+    pub(crate) from: Time,
+    pub(crate) until: Time,
+}
+
+/// The clients' conclusions in a scenario's run, in the order of its events. Other runs have none.
+pub(crate) fn admission_results(
+    plan: &Plan,
+    model: &LockModel,
+    history: &History,
+) -> Vec<AdmissionResult> {
+    let is_reply = |event: &Event| matches!(event.what, EventKind::Heard(message, _) if message.kind == RequestKind::Admit);
+    if !model.is_scenario || !history.events.iter().any(is_reply) {
+        return Vec::new();
+    }
+
+    let mut repeated = History::default();
+    let results = ablation::simulator(model.without)(plan, model, &mut repeated);
+    match repeated.events == history.events {
+        true => results,
+        false => Vec::new(),
+    }
+}
+
+/// Each master's quarantines. Clients learn of one at different times, so overlapping ones are merged.
+pub(crate) fn quarantines(history: &History, results: &[AdmissionResult]) -> Vec<Quarantine> {
+    let mut quarantines: Vec<Quarantine> = Vec::new();
+    // A master has no vote from the first doubt on, although its quarantine is dated only later.
+    let mut first_doubts: BTreeMap<u8, usize> = BTreeMap::new();
+
+    for result in results {
+        let master = result.master;
+        let until = match result.eligibility {
+            Eligibility::QuarantinedUntil(until) => until,
+            Eligibility::Undecided => {
+                first_doubts.entry(master).or_insert(result.event);
+                continue;
+            }
+            Eligibility::MayVote => {
+                first_doubts.remove(&master);
+                continue;
+            }
+        };
+
+        let event = first_doubts.remove(&master).unwrap_or(result.event);
+        let from = history.events[event].at;
+        let is_running = |other: &&mut Quarantine| other.master == master && from <= other.until;
+        match quarantines.iter_mut().find(is_running) {
+            Some(running) => running.until = running.until.max(until),
+            None => quarantines.push(Quarantine {
+                master,
+                event,
+                from,
+                until,
+            }),
+        }
+    }
+    quarantines
+}
+
+impl Narrator<'_> {
+    pub(super) fn admission(&self, bundle: &Bundle, of: u8) -> String {
+        let asked = self.exchanges(bundle, RequestKind::Admit);
+        let asked: Vec<u8> = asked.map(|exchange| exchange.message.master).collect();
+
+        let result = match self.events(bundle).find_map(Event::misled_client) {
+            Some(_) => {
+                ". It finds no sign of earlier use and assumes a new deployment, which needs no quarantine"
+                    .to_owned()
+            }
+            None => self.eligibility(bundle, &asked),
+        };
+
+        let (a, masters) = (client(of), self.masters(asked));
+        format!("{a} checks whether {masters} may vote{result}")
+    }
+
+    /// The answer to a check of the masters `asked`, or nothing if the replies give none.
+    fn eligibility(&self, bundle: &Bundle, asked: &[u8]) -> String {
+        // A master can be asked several times, and its last reply counts.
+        let results = bundle.events.iter().filter_map(|event| {
+            let found = self
+                .admissions
+                .binary_search_by_key(event, |result| result.event);
+            found.ok().map(|index| self.admissions[index])
+        });
+        let latest: BTreeMap<u8, Eligibility> = results
+            .map(|result| (result.master, result.eligibility))
+            .collect();
+
+        let (mut quarantined, mut undecided) = (BTreeMap::new(), Vec::new());
+        for (master, eligibility) in &latest {
+            match eligibility {
+                Eligibility::QuarantinedUntil(end) => _ = quarantined.insert(*master, *end),
+                Eligibility::Undecided => undecided.push(*master),
+                Eligibility::MayVote => {}
+            }
+        }
+
+        if let Some(end) = describe_end(quarantined.values().copied()) {
+            let is_everyone = asked.iter().all(|master| quarantined.contains_key(master));
+            let names = self.masters(quarantined.keys().copied().collect());
+            let subject = match (is_everyone, quarantined.len()) {
+                (true, 1) => "no, it is".to_owned(),
+                (true, _) => "no, they are".to_owned(),
+                (false, 1) => format!("{names} is"),
+                (false, _) => format!("{names} are"),
+            };
+            return format!(": {subject} in quarantine until {end}");
+        }
+
+        if asked.iter().all(|master| undecided.contains(master)) {
+            ": not yet".to_owned()
+        } else if !undecided.is_empty() {
+            format!(": {} may not yet", self.masters(undecided))
+        } else if asked.iter().all(|master| latest.contains_key(master)) {
+            ": yes".to_owned()
+        } else {
+            String::new()
+        }
+    }
+}
+
+/// When the quarantines with these ends are over, or `None` if there is none.
+fn describe_end(ends: impl Iterator<Item = Time> + Clone) -> Option<String> {
+    let (first, last) = (moment(ends.clone().min()?), moment(ends.max()?));
+    Some(match first == last {
+        true => last,
+        false => format!("{last} at the latest"),
+    })
+}
