@@ -28,7 +28,7 @@ def make_script(bindings: Path) -> str:
     module = gzip.compress((bindings / "simulator_bg.wasm").read_bytes(), mtime=0)
     script = f"const WORKER = {json.dumps(worker)};\n"
     script += f'const MODULE = "{base64.b64encode(module).decode()}";\n'
-    script += read(TEMPLATES / "run.js", HERE / "src/ask.js")
+    script += read(TEMPLATES / "future.js", TEMPLATES / "run.js", HERE / "src/ask.js")
     script += read(PAGE / "guide.js", PAGE / "playground.js")
     if markup := re.search("</script|<!--", script, re.IGNORECASE):
         sys.exit(f"an inline script cannot contain {markup[0]}")

@@ -3,15 +3,17 @@
 //! Horizontal positions are fractions of the width, to fit any screen; heights are in pixels. Every
 //! item has text, so no meaning depends on colour alone.
 
+use super::reveal::Reveal;
 use super::scale::{Fraction, Scale};
 use super::tone;
-use crate::history::{Answer, Effect, EventKind, History, RequestKind};
+use crate::history::{Effect, EventKind, History, RequestKind};
 use crate::narrative::{
-    Exchange, FaultInterval, Narrative, Step, Who, exact, is_alike, label, moment, targets_of,
+    Exchange, FaultInterval, HoldInterval, KeyInterval, Narrative, Quarantine, Step, Who,
+    drifting_clocks, exact, is_alike, label, moment, rate, targets_of,
 };
-use crate::plan::{FaultKind, Plan};
+use crate::plan::{FaultKind, LockModel, LockStrategy, Plan};
 use crate::time::Time;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// One participant's row.
 #[derive(Debug)]
@@ -41,6 +43,20 @@ pub(super) struct Bar {
     pub(super) tooltip: String,
     /// The index of the trace's step that it belongs to.
     pub(super) step: usize,
+    /// The index of the step that reveals it.
+    pub(super) appears: usize,
+    /// `None` for an event.
+    pub(super) ending: Option<Ending>,
+}
+
+/// What a bar tells of its end, which a reader who steps through the run learns later.
+#[derive(Debug)]
+pub(super) struct Ending {
+    /// The index of the step that reveals it.
+    pub(super) step: usize,
+    /// These continue the bar's own text and tooltip.
+    pub(super) text: String,
+    pub(super) tooltip: String,
 }
 
 /// A message between two lanes.
@@ -54,16 +70,19 @@ pub(super) struct Arrow {
 }
 
 /// Heights in pixels: a labelled bar, a row of votes, a fault, and the gap between rows.
-const MAIN: u64 = 24;
+pub(super) const MAIN: u64 = 24;
 const DOTS: u64 = 11;
 const FAULT: u64 = 18;
-const GAP: u64 = 4;
+pub(super) const GAP: u64 = 4;
 
 pub(super) struct Drawing<'a> {
     pub(super) plan: &'a Plan,
+    pub(super) model: &'a LockModel,
     pub(super) history: &'a History,
     pub(super) narrative: &'a Narrative,
+    pub(super) quarantines: &'a [Quarantine],
     pub(super) scale: &'a Scale,
+    pub(super) reveal: &'a Reveal<'a>,
 }
 
 /// A run with more exchanges shows only some of those of each long step.
@@ -92,7 +111,7 @@ impl Drawing<'_> {
         let mut lanes = Vec::new();
         for who in everybody {
             let bars = match who {
-                Who::Account => self.payments(),
+                Who::Account => self.account(),
                 Who::Client(client) => self.client(client),
                 Who::Master(master) => self.master(master),
             };
@@ -116,7 +135,7 @@ impl Drawing<'_> {
         lanes
     }
 
-    fn bar(&self, from: Time, until: Time, kind: &'static str, who: Who) -> Bar {
+    pub(super) fn bar(&self, from: Time, until: Time, kind: &'static str, who: Who) -> Bar {
         Bar {
             from: self.scale.at(from),
             width: self.scale.between(from, until),
@@ -127,6 +146,16 @@ impl Drawing<'_> {
             text: String::new(),
             tooltip: String::new(),
             step: self.step_at(from, who),
+            appears: self.reveal.time(from),
+            ending: None,
+        }
+    }
+
+    fn ending(&self, until: Time) -> Ending {
+        Ending {
+            step: self.reveal.time(until),
+            text: String::new(),
+            tooltip: format!(" to {}", exact(until)),
         }
     }
 
@@ -138,66 +167,39 @@ impl Drawing<'_> {
         own.unwrap_or(begun.len().saturating_sub(1))
     }
 
-    fn payments(&self) -> Vec<Bar> {
-        let mut bars = Vec::new();
-        let mut done = BTreeSet::new();
-        let broken = |event: usize| {
-            self.narrative
-                .steps
-                .iter()
-                .any(|step| !step.breaks.is_empty() && step.events.contains(&event))
-        };
+    fn client(&self, client: u8) -> Vec<Bar> {
+        let who = Who::Client(client);
+        let mut bars = self.attempts(client);
+        self.thin(&mut bars);
+
+        let holds = self.narrative.beliefs.iter();
+        let holds = holds.filter(|hold| hold.token.client == client);
+        bars.extend(holds.map(|hold| self.hold_bar(hold)));
+
         for (index, event) in self.history.events.iter().enumerate() {
-            let EventKind::Charged { token, job, answer } = event.what else {
-                continue;
-            };
-            let who = Who::Client(token.client);
-            let mut bar = self.bar(event.at, event.at, "pays", who);
-            let does = match answer {
-                Answer::Accepted if done.insert(job) => "pays",
-                Answer::Accepted => "pays again",
-                Answer::Again => "is ignored: duplicate",
-                Answer::Stale => "is rejected",
-            };
-            if broken(index) {
-                bar.kind = "pays wrong";
-            } else if answer != Answer::Accepted {
-                bar.kind = "pays refused";
+            if matches!(event.what, EventKind::Checks(token) if token.client == client) {
+                let mut bar = self.bar(event.at, event.at, "check", who);
+                bar.top = GAP + MAIN;
+                bar.text = "✓".to_owned();
+                bar.tooltip = format!("{who} checks its lock at {}: still valid", exact(event.at));
+                bar.appears = self.reveal.event(index);
+                bars.push(bar);
             }
-            bar.text = format!("{who} {does}");
-            bar.tooltip = format!("{who} {does} at {}", exact(event.at));
-            bars.push(bar);
         }
-        self.stack(&mut bars);
+
+        self.add_troubles(&mut bars, |clients, _| clients.contains(&client), who);
         bars
     }
 
-    /// Moves overlapping labels to separate rows.
-    fn stack(&self, bars: &mut [Bar]) {
-        let mut ends: Vec<u64> = Vec::new();
-        for bar in bars {
-            let half = width_of(&bar.text) / 2;
-            let position = bar.from.pixels(self.scale.width());
-            let middle = match bar.side {
-                "before" => position.saturating_sub(half),
-                "after" => position + half,
-                _ => position,
-            };
-            let free = ends.iter().position(|end| middle >= end + half);
-            let row = free.unwrap_or(ends.len());
-            ends.resize(ends.len().max(row + 1), 0);
-            ends[row] = middle + half;
-            bar.top = GAP + MAIN * u64::try_from(row).unwrap_or(0);
-        }
-    }
-
-    fn client(&self, client: u8) -> Vec<Bar> {
+    fn attempts(&self, client: u8) -> Vec<Bar> {
         let who = Who::Client(client);
         let mut bars = Vec::new();
         for (index, event) in self.history.events.iter().enumerate() {
-            let EventKind::Tries(token) = event.what else {
-                continue;
+            let token = match event.what {
+                EventKind::Tries(token) if token.client == client => token,
+                _ => continue,
             };
+
             let mut later = self.history.events[index..].iter();
             let end = later.find_map(|event| match event.what {
                 EventKind::Refused(of, _) if of == token => Some((event.at, "tries")),
@@ -205,67 +207,69 @@ impl Drawing<'_> {
                 _ => None,
             });
             let (end, kind) = end.unwrap_or((self.history.ended, "tries"));
-            if token.client == client {
-                let mut bar = self.bar(event.at, end, kind, who);
-                bar.tooltip = format!(
-                    "{who} tries to acquire the lock from {} to {}",
-                    exact(event.at),
-                    exact(end)
-                );
-                bars.push(bar);
-            }
+
+            let mut bar = self.bar(event.at, end, kind, who);
+            bar.tooltip = format!("{who} tries to acquire the lock from {}", exact(event.at));
+            bar.ending = Some(self.ending(end));
+            bar.appears = self.reveal.event(index);
+            bars.push(bar);
         }
-        self.thin(&mut bars);
-        for hold in &self.narrative.beliefs {
-            if hold.token.client == client {
-                let mut bar = self.bar(hold.from, hold.until, "holds", who);
-                bar.text = match hold.fence {
-                    0 => whole(&who, "holds the lock"),
-                    fence => whole(&who, &format!("holds the lock, fence {fence}")),
-                };
-                let (from, until) = (exact(hold.from), exact(hold.until));
-                bar.tooltip = format!("{who} relies on the lock from {from} to {until}");
-                bars.push(bar);
-            }
-        }
-        for event in &self.history.events {
-            if matches!(event.what, EventKind::Checks(token) if token.client == client) {
-                let mut bar = self.bar(event.at, event.at, "check", who);
-                bar.top = GAP + MAIN;
-                bar.text = "✓".to_owned();
-                bar.tooltip = format!("{who} checks its lock at {}: still valid", exact(event.at));
-                bars.push(bar);
-            }
-        }
-        self.add_faults(&mut bars, |clients, _| clients.contains(&client), who);
         bars
+    }
+
+    fn hold_bar(&self, hold: &HoldInterval) -> Bar {
+        let who = Who::Client(hold.token.client);
+        let plan = self.plan.clients.get(usize::from(hold.token.client));
+        let never_extends =
+            plan.is_some_and(|plan| plan.recipe == LockStrategy::Quorumlock && !plan.watchdog);
+
+        let kind = if hold.fence == 0 {
+            "holds"
+        } else {
+            "holds fenced"
+        };
+        let mut bar = self.bar(hold.from, hold.until, kind, who);
+        bar.text = match hold.fence {
+            0 if never_extends => whole(&who, "holds the lock, without extending it"),
+            0 => whole(&who, "holds the lock"),
+            // A short bar must not cut off the token, so `style.css` adds the rest where it fits.
+            fence => format!("token {fence}"),
+        };
+        bar.tooltip = format!("{who} relies on the lock from {}", exact(hold.from));
+        bar.ending = Some(self.ending(hold.until));
+        bar.appears = self.reveal.hold(hold);
+        bar
+    }
+
+    fn key_bar(&self, key: &KeyInterval) -> Bar {
+        let (who, holder) = (Who::Master(key.master), Who::Client(key.holder.client));
+        let mut bar = self.bar(key.from, key.until, "key", holder);
+        bar.top = GAP + DOTS;
+        bar.text = holder.to_string();
+        bar.tooltip = format!("{who} stores {holder}'s key from {}", exact(key.from));
+        bar.appears = self.reveal.event_at(key.from, |event| {
+            matches!(event, EventKind::Key { master, holder, .. } if (master, holder) == (key.master, Some(key.holder)))
+        });
+
+        let mut ending = self.ending(key.until);
+        if key.expired {
+            ending.text = format!(" until {}", moment(key.until));
+            ending.tooltip = format!("; it expires at {}", exact(key.until));
+        } else {
+            ending.tooltip = format!("; it is removed at {}", exact(key.until));
+        }
+        bar.ending = Some(ending);
+        bar
     }
 
     fn master(&self, master: u8) -> Vec<Bar> {
         let who = Who::Master(master);
-        let mut bars = Vec::new();
-        for key in self
+        let keys = self
             .narrative
             .keys
             .iter()
-            .filter(|key| key.master == master)
-        {
-            let holder = Who::Client(key.holder.client);
-            let mut bar = self.bar(key.from, key.until, "key", holder);
-            bar.top = GAP + DOTS;
-            bar.text = match key.expired {
-                true => whole(&holder, &format!("until {}", moment(key.until))),
-                false => holder.to_string(),
-            };
-            let end = if key.expired {
-                "expires at"
-            } else {
-                "is removed at"
-            };
-            let (from, until) = (exact(key.from), exact(key.until));
-            bar.tooltip = format!("{who} stores {holder}'s key from {from}; it {end} {until}");
-            bars.push(bar);
-        }
+            .filter(|key| key.master == master);
+        let mut bars = keys.map(|key| self.key_bar(key)).collect();
         self.thin(&mut bars);
         for (step, exchange) in self.exchanges() {
             if let (true, Some((done, effect))) = (exchange.message.master == master, exchange.done)
@@ -278,12 +282,15 @@ impl Drawing<'_> {
                 );
                 bar.tooltip = exchange.sentence().to_string();
                 bar.step = step;
+                bar.appears = self.reveal.event_at(done, |event| {
+                    event == EventKind::Done(exchange.message, effect)
+                });
                 bars.push(bar);
             }
         }
         let is_own =
             |clients: &[u8], masters: &[u8]| masters.contains(&master) && clients.is_empty();
-        self.add_faults(&mut bars, is_own, who);
+        self.add_troubles(&mut bars, is_own, who);
         // The client's lane has the label of a network fault. Here it is a strip behind the requests.
         let is_link =
             |clients: &[u8], masters: &[u8]| masters.contains(&master) && !clients.is_empty();
@@ -301,8 +308,32 @@ impl Drawing<'_> {
     fn fault_bar(&self, interval: FaultInterval, kinds: &[FaultKind], who: Who) -> Bar {
         let mut bar = self.bar(interval.from, interval.until, "trouble", who);
         bar.text = label(kinds, who);
-        let (from, until) = (exact(interval.from), exact(interval.until));
-        bar.tooltip = format!("{who}: {}, from {from} to {until}", bar.text);
+        bar.tooltip = format!("{who}: {}, from {}", bar.text, exact(interval.from));
+        bar.ending = Some(self.ending(interval.until));
+
+        let begins = |event| event == EventKind::Struck(interval.fault);
+        bar.appears = self.reveal.event_at(interval.from, begins);
+        bar
+    }
+
+    /// A clock drifts throughout the run.
+    fn drift_bar(&self, ppm: i32, who: Who) -> Bar {
+        let mut bar = self.bar(Time::ZERO, self.history.ended, "trouble", who);
+        bar.text = format!("clock runs {}", rate(ppm));
+        bar.tooltip = format!("{who}: {}, from the start", bar.text);
+        bar.appears = 0;
+        bar.ending = Some(self.ending(self.history.ended));
+        bar
+    }
+
+    fn quarantine_bar(&self, quarantine: &Quarantine) -> Bar {
+        let who = Who::Master(quarantine.master);
+        let mut bar = self.bar(quarantine.from, quarantine.until, "trouble quarantine", who);
+        bar.text = "quarantine: no vote".to_owned();
+        bar.tooltip = format!("{who} may not vote from {}", exact(quarantine.from));
+        bar.step = self.reveal.event(quarantine.event);
+        bar.appears = bar.step;
+        bar.ending = Some(self.ending(quarantine.until));
         bar
     }
 
@@ -334,13 +365,22 @@ impl Drawing<'_> {
         }
     }
 
-    /// Adds faults below the lane's other bars, in as many rows as their labels need.
-    fn add_faults(&self, bars: &mut Vec<Bar>, concerns: impl Fn(&[u8], &[u8]) -> bool, who: Who) {
+    /// Adds drift, faults and quarantines below the lane's other bars, in as many rows as their labels need.
+    fn add_troubles(&self, bars: &mut Vec<Bar>, concerns: impl Fn(&[u8], &[u8]) -> bool, who: Who) {
+        let drift = drifting_clocks(self.plan).filter(|(owner, _)| *owner == who);
+        let drift = drift.map(|(_, ppm)| self.drift_bar(ppm, who));
+
+        let faults = self.fault_groups(concerns).into_iter();
+        let faults = faults.map(|(interval, kinds)| self.fault_bar(interval, &kinds, who));
+
+        let quarantines = self.quarantines.iter();
+        let quarantines = quarantines.filter(|quarantine| Who::Master(quarantine.master) == who);
+        let quarantines = quarantines.map(|quarantine| self.quarantine_bar(quarantine));
+
         let lowest = bars.iter().map(|bar| bar.top + height_of(bar.kind)).max();
         let lowest = lowest.unwrap_or(GAP + MAIN) + 1;
         let mut ends: Vec<u64> = Vec::new();
-        for (interval, kinds) in self.fault_groups(concerns) {
-            let mut bar = self.fault_bar(interval, &kinds, who);
+        for mut bar in drift.chain(faults).chain(quarantines) {
             let start = bar.from.pixels(self.scale.width());
             let (width, words) = (bar.width.pixels(self.scale.width()), width_of(&bar.text));
             // A bar below 96 pixels has its label beside it; see `@container` in `style.css`.
@@ -440,14 +480,14 @@ fn vote(exchange: &Exchange, effect: Effect) -> &'static str {
 
 fn height_of(kind: &str) -> u64 {
     match kind {
-        "trouble" | "key" | "check" => FAULT,
+        "trouble" | "trouble quarantine" | "key" | "check" => FAULT,
         _ if kind.starts_with("dot") => DOTS,
         _ => MAIN,
     }
 }
 
 /// Estimates a label's width in pixels: 7 per character, plus padding.
-fn width_of(words: &str) -> u64 {
+pub(super) fn width_of(words: &str) -> u64 {
     u64::try_from(words.chars().count()).unwrap_or(0) * 7 + 20
 }
 

@@ -5,11 +5,12 @@ use super::drawing::{Arrow, Lane};
 use std::collections::BTreeSet;
 
 /// Each item's CSS classes and meaning.
-const ITEMS: [(&str, &str); 17] = [
+const ITEMS: [(&str, &str); 19] = [
     ("wins", "attempt"),
     ("tries", "failed attempt"),
     ("holds", "relies on the lock"),
     ("check", "last check before a write"),
+    ("pays reads", "read"),
     ("pays", "write"),
     ("key", "stored key"),
     ("dot yes", "request succeeds"),
@@ -19,6 +20,7 @@ const ITEMS: [(&str, &str); 17] = [
     ("request", "request"),
     ("reply", "reply"),
     ("trouble", "fault"),
+    ("trouble quarantine", "quarantine"),
     ("mark breaks", "violation"),
     ("mark", "conflicting step"),
     ("mark both", "two holders"),
@@ -36,6 +38,7 @@ pub(super) fn in_use(
     let marks = marks.iter().chain(folds).map(|mark| mark.kind);
     let item = |kind| match kind {
         "pays wrong" | "pays refused" => "pays",
+        "holds fenced" => "holds",
         "trouble link" => "trouble",
         "asks" | "lost" => "request",
         "answers" => "reply",

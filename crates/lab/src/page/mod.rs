@@ -3,18 +3,24 @@
 //! Markup, CSS and JavaScript are in `templates/`. The text comes from [`narrative`](crate::narrative)
 //! and the layout from `drawing.rs`.
 
+mod account;
 mod charts;
 mod drawing;
 mod glossary;
 mod legend;
+mod reveal;
 mod scale;
 
 pub use self::charts::{Axis, Chart, Line, Numbers, Spacing, charts};
 use self::drawing::{Arrow, Drawing, Lane, shown_exchanges};
+use self::reveal::Reveal;
 use self::scale::{Fraction, Scale};
 use crate::claims::{Claim, Findings, Verdict};
 use crate::history::History;
-use crate::narrative::{Narrative, Part, Sentence, Step, Summary, Who, moment, narrate};
+use crate::narrative::{
+    Narrative, Part, Sentence, Step, Summary, Who, admission_results, moment, narrate_with,
+    quarantines,
+};
 use crate::plan::{LockModel, Plan};
 use crate::time::Time;
 use askama::Template;
@@ -87,17 +93,27 @@ struct Mark {
     width: Fraction,
     kind: &'static str,
     text: String,
+    /// The indices of the steps that reveal its beginning and its end.
+    appears: usize,
+    ends: usize,
 }
 
 /// The script of a run's page. It defines `enableSteps()`, to be called once a run is in the document.
-pub const SCRIPT: &str = include_str!("../../templates/run.js");
+pub const SCRIPT: &str = concat!(
+    include_str!("../../templates/future.js"),
+    include_str!("../../templates/run.js")
+);
 
 /// The style sheet of all pages.
 pub const STYLE: &str = include_str!("../../templates/style.css");
 
 /// Renders a run as a self-contained HTML page.
 pub fn page(of: &PageOf<'_>) -> String {
-    let narrative = narrate(of.plan, of.history, of.findings);
+    let model = &of.findings.model;
+    let admissions = admission_results(of.plan, model, of.history);
+    let narrative = narrate_with(of.plan, of.history, of.findings, &admissions);
+    let reveal = Reveal::new(of.history, &narrative.steps);
+
     let busy = narrative
         .steps
         .iter()
@@ -106,13 +122,17 @@ pub fn page(of: &PageOf<'_>) -> String {
     let scale = Scale::new(moments(of, &narrative), &busy);
     let drawing = Drawing {
         plan: of.plan,
+        model,
         history: of.history,
         narrative: &narrative,
+        quarantines: &quarantines(of.history, &admissions),
         scale: &scale,
+        reveal: &reveal,
     };
     let lanes = drawing.lanes();
-    let (arrows, folds) = (drawing.arrows(&lanes), folds(&scale));
-    let marks = marks(&narrative, &scale, &of.findings.model);
+    let (arrows, folds) = (drawing.arrows(&lanes), folds(&scale, &reveal));
+    let marks = marks(&narrative, &scale, &reveal, model);
+
     let is_met = |(claim, verdict): &(Claim, Verdict)| of.findings.verdict(*claim) == *verdict;
     // The headline describes the first violation, which must therefore be an expected one.
     let leads = |(claim, _): &(Claim, _)| of.expected.contains(&(*claim, Verdict::Broken));
@@ -220,12 +240,13 @@ fn line<'a>(
 
 /// Axis labels: violations first, then other steps where they fit.
 fn ticks(narrative: &Narrative, scale: &Scale) -> Vec<Mark> {
-    let weight = |step: &&Step| (step.breaks.is_empty(), step.collides.is_empty(), step.aside);
-    let mut steps: Vec<&Step> = narrative.steps.iter().collect();
+    let weight =
+        |(_, step): &(usize, &Step)| (step.breaks.is_empty(), step.collides.is_empty(), step.aside);
+    let mut steps: Vec<(usize, &Step)> = narrative.steps.iter().enumerate().collect();
     steps.sort_by_key(weight);
     let (mut on_screen, mut on_paper) = (Vec::new(), Vec::new());
     let mut ticks: Vec<Mark> = Vec::new();
-    for step in steps {
+    for (index, step) in steps {
         let text = moment(step.at).replace(" ms", "");
         // Steps within one millisecond can be far enough apart for two equal labels.
         if ticks.iter().any(|tick| tick.text == text) {
@@ -250,6 +271,8 @@ fn ticks(narrative: &Narrative, scale: &Scale) -> Vec<Mark> {
                 (true, false) => "tick unprinted",
             },
             text,
+            appears: index,
+            ends: index,
         });
     }
     ticks
@@ -270,18 +293,25 @@ fn reserve(taken: &mut Vec<(u64, u64)>, middle: u64, half: u64) -> bool {
 }
 
 /// Marks the compressed parts of the axis.
-fn folds(scale: &Scale) -> Vec<Mark> {
+fn folds(scale: &Scale, reveal: &Reveal<'_>) -> Vec<Mark> {
     let fold = |(from, until)| Mark {
         at: scale.at(from),
         width: scale.between(from, until),
         kind: "fold",
         text: String::new(),
+        appears: reveal.time(until),
+        ends: reveal.time(until),
     };
     scale.folds().into_iter().map(fold).collect()
 }
 
 /// Marks violations and the intervals with two holders.
-fn marks(narrative: &Narrative, scale: &Scale, model: &LockModel) -> Vec<Mark> {
+fn marks(
+    narrative: &Narrative,
+    scale: &Scale,
+    reveal: &Reveal<'_>,
+    model: &LockModel,
+) -> Vec<Mark> {
     let mut marks = Vec::new();
     for (index, one) in narrative.beliefs.iter().enumerate() {
         for other in &narrative.beliefs[index + 1..] {
@@ -294,12 +324,14 @@ fn marks(narrative: &Narrative, scale: &Scale, model: &LockModel) -> Vec<Mark> {
                     width: scale.between(from, until),
                     kind: "both",
                     text: String::new(),
+                    appears: reveal.hold(one).max(reveal.hold(other)),
+                    ends: reveal.time(until),
                 });
             }
         }
     }
     let mut flag_ends = 0;
-    for step in &narrative.steps {
+    for (index, step) in narrative.steps.iter().enumerate() {
         let kind = match (step.breaks.is_empty(), step.collides.is_empty()) {
             (false, _) => "breaks",
             (true, false) => "collides",
@@ -312,7 +344,20 @@ fn marks(narrative: &Narrative, scale: &Scale, model: &LockModel) -> Vec<Mark> {
             // Reserve twice the label's width, because it may be drawn on either side.
             flag_ends = position + 240;
         }
+
+        // That a step conflicts with a later one shows only at the violation.
+        let violates = |later: &Step| {
+            later
+                .breaks
+                .iter()
+                .any(|claim| step.collides.contains(claim))
+        };
+        let violation = narrative.steps.iter().position(violates);
+        let appears = violation.filter(|_| kind == "collides").unwrap_or(index);
+
         marks.push(Mark {
+            appears,
+            ends: appears,
             at,
             width: Fraction::default(),
             kind,

@@ -37,6 +37,7 @@ fn check_pages(runs: &[(&str, &str)], devices: &[Device]) {
         }
         check_text(&mut browser, headline);
         check_keys(&mut browser);
+        check_hiding(&mut browser, headline);
         check_marks(&mut browser);
         check_screen_reader(&mut browser);
     }
@@ -128,7 +129,7 @@ fn check_fit(browser: &mut Browser, name: &str, device: Device) {
         device.name
     );
     let small = browser.ask(
-        "[...document.querySelectorAll('button')].filter((one) => {
+        "[...document.querySelectorAll('button')].filter((one) => one.checkVisibility()).filter((one) => {
             const { width, height } = one.getBoundingClientRect();
             return width < 44 || height < 44;
         }).length",
@@ -202,6 +203,20 @@ fn check_keys(browser: &mut Browser) {
     assert!(second.starts_with("Step 2 of"), "{second}");
     browser.press("ArrowLeft");
     assert_eq!(caption(browser), first);
+}
+
+/// After Start, the page tells nothing of the result, until one button shows it all.
+fn check_hiding(browser: &mut Browser, headline: &str) {
+    let is_told = |browser: &mut Browser| {
+        let text = browser.ask("document.body.innerText").to_string();
+        [headline, "a pays", "Claims", "Assumption"].map(|words| text.contains(words))
+    };
+
+    browser.ask("document.querySelector('[data-go=start]').click()");
+    assert_eq!(is_told(browser), [false; 4]);
+
+    browser.ask("document.querySelector('#whole').click()");
+    assert_eq!(is_told(browser), [true; 4]);
 }
 
 /// Clicking a mark on the timeline shows which message it stands for.
