@@ -13,6 +13,7 @@ mod controls;
 mod feedback;
 mod file;
 mod guide;
+mod stepping;
 
 use crate::compatibility::{Release, lost_settings};
 use crate::support::{WAIT_LIMIT, bare, output, words};
@@ -31,6 +32,12 @@ const LAPTOP: Device = Device {
     width: 1366,
     height: 680,
     ..DESKTOP
+};
+
+/// A phone with its browser's toolbars.
+const SHORT_PHONE: Device = Device {
+    height: 750,
+    ..PHONE
 };
 
 /// Starts a server and returns its URL.

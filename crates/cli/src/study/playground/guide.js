@@ -2,11 +2,14 @@
 // The lessons of "Start here", in order. Each has one idea, and a built-in scenario that shows it.
 // crates/cli/tests/cli/playground/guide.rs compares what a lesson says with its run.
 //
-//   name        its link is `#guide=NAME`, so released names stay
-//   opens       words of the run's step at which it opens
-//   assumption  the label of the assumption that the run breaks; the glossary explains it
-//   isRemedy    it answers the lesson before
-//   text        paragraphs of HTML
+//   name         its link is `#guide=NAME`, so released names stay
+//   opens        words of the run's step at which it opens
+//   assumption   the label of the assumption that the run breaks; the glossary explains it
+//   isRemedy     it answers the lesson before
+//   stopsBefore  words of the step that decides the run; the reader gets the `question` before it
+//
+// The text is HTML: an optional `intro`, a paragraph of `setup` and `outcome`, and an optional `conclusion`.
+// The last two are hidden with the verdict, so only they may tell how the run ends.
 const [A, B] = ['<b class="c0">a</b>', '<b class="c1">b</b>'];
 const LESSONS = [
   {
@@ -14,44 +17,39 @@ const LESSONS = [
     title: "What Redlock does",
     scenario: "basics-healthy",
     opens: "b asks",
-    text: [
-      `Redlock sets the same key on several independent Redis servers, called <dfn>masters</dfn>.
-       A client holds the lock while a majority of them, a <dfn>quorum</dfn>, has its key.`,
-      `Clients ${A} and ${B} want to make the same payment. The masters M1 to M5 have the key of ${A}, so they deny ${B}.
-       When ${B} gets its turn, the payment is already made.`,
-    ],
+    intro: `Redlock sets the same key on several independent Redis servers, called <dfn>masters</dfn>.
+      A client holds the lock from its grant by a majority, a <dfn>quorum</dfn>, until its validity ends, or until it releases the
+      lock or learns of a loss.`,
+    setup: `Clients ${A} and ${B} want to make the same payment.`,
+    outcome: `The masters M1 to M5 have the key of ${A}, so they deny ${B}. When ${B} gets its turn, the payment is already made.`,
   },
   {
     name: "split-vote",
     title: "The loser rolls back",
     scenario: "basics-split-vote",
     opens: "b rolls back",
-    text: [
-      `Both clients ask at once, and some requests are delayed. The first to arrive wins on each master.
-       ${A} gets three votes of five, and holds the lock.`,
-      `${B} gets two. It <dfn>rolls back</dfn>: it deletes its keys from M4 and M5, and tries again after a random pause.`,
-    ],
+    setup: `Both clients ask at once, and some requests are delayed. The first to arrive wins on each master.`,
+    outcome: `${A} gets three votes of five, and holds the lock.`,
+    conclusion: `${B} gets two. It <dfn>rolls back</dfn>: it deletes its keys from M4 and M5, and tries again after a random pause.`,
   },
   {
     name: "majorities",
     title: "Any two majorities share a master",
     scenario: "basics-shared-master",
     opens: "b asks",
-    text: [
-      `Here ${A} reaches only M1, M2 and M3, and ${B} only M3, M4 and M5. M3 has the key of ${A}, and denies ${B} its third vote.`,
-      `Three and three are more than five, so a rival always needs one of the holder's masters. That is why Redlock is safe.`,
-    ],
+    setup: `Here ${A} reaches only M1, M2 and M3, and ${B} only M3, M4 and M5.`,
+    outcome: `M3 has the key of ${A}, and denies ${B} its third vote.`,
+    conclusion: `Three and three are more than five, so a rival always needs one of the holder's masters. That is why Redlock is safe.`,
   },
   {
     name: "validity",
     title: "The holder stops before its keys expire",
     scenario: "basics-validity",
     opens: "a detects",
-    text: [
-      `Keys expire after a <dfn>TTL</dfn>, here 1 s, unless the holder extends them. ${A} is cut off and cannot. It relies on the lock for
-       at most 988 ms, its <dfn>validity</dfn>, so it has stopped before ${B} gets in.`,
-      `All this rests on six assumptions, A1 to A6. Next, each is broken in turn.`,
-    ],
+    setup: `Keys expire after a <dfn>TTL</dfn>, here 1 s, unless the holder extends them. ${A} is cut off and cannot.`,
+    outcome: `It relies on the lock for at most 988 ms, its <dfn>validity</dfn>, so it has stopped before ${B} gets in.`,
+    conclusion: `All this rests on six assumptions, A1 to A6. Next, each is broken in turn. You can
+      <a href="#guide=a1&amp;predict">predict each result first</a>.`,
   },
   {
     name: "a1",
@@ -59,10 +57,11 @@ const LESSONS = [
     assumption: "A1",
     scenario: "listed-twice-extended",
     opens: "b acquires",
-    text: [
-      `Here there are three masters, but ${A} lists M1 twice, and M2. Cut off from M2, it extends its lock on M1 alone, and counts two
-       votes. The key on M2 expires, and ${B} gets M2 and M3. Both hold the lock.`,
-    ],
+    stopsBefore: "b asks",
+    setup: `Here there are three masters, but ${A} lists M1 twice, and M2. Cut off from M2, it extends its lock on M1 alone, and counts
+      two votes.`,
+    question: `${B} asks all three masters. Does it get the lock?`,
+    outcome: `The key on M2 expires, and ${B} gets M2 and M3. Both hold the lock.`,
   },
   {
     name: "a1-remedy",
@@ -70,10 +69,9 @@ const LESSONS = [
     isRemedy: true,
     scenario: "listed-once-extended",
     opens: "b asks",
-    text: [
-      `With a correct list, ${A} keeps a real quorum, M1 and M3. ${B} gets only M2, and waits.`,
-      `List each server once, and let no two share a machine, a disk or power.`,
-    ],
+    setup: `Now ${A} has a correct list.`,
+    outcome: `It keeps a real quorum, M1 and M3. ${B} gets only M2, and waits.`,
+    conclusion: `List each server once, and let no two share a machine, a disk or power.`,
   },
   {
     name: "a2",
@@ -81,9 +79,10 @@ const LESSONS = [
     assumption: "A2",
     scenario: "kleppmann-4-restart",
     opens: "b acquires",
-    text: [
-      `M3, the shared master, restarts empty and grants ${B} its third vote. Both hold the lock: one master that forgets is enough.`,
-    ],
+    stopsBefore: "b asks",
+    setup: `M3, the shared master, restarts empty.`,
+    question: `${B} reaches M3, M4 and M5. How many votes does it get?`,
+    outcome: `It grants ${B} its third vote. Both hold the lock: one master that forgets is enough.`,
   },
   {
     name: "a2-remedy",
@@ -91,11 +90,10 @@ const LESSONS = [
     isRemedy: true,
     scenario: "antirez-4-delayed",
     opens: "b asks",
-    text: [
-      `M3 restarts empty again, but may not vote until every key that it forgot has expired. ${B} gets only M4 and M5, and waits.`,
-      `quorumlock's clients enforce this <dfn>quarantine</dfn>; the specification leaves it to the operator. It does not help if a
-       running master evicts a key.`,
-    ],
+    setup: `M3 restarts empty again, but may not vote until every key that it forgot has expired.`,
+    outcome: `${B} gets only M4 and M5, and waits.`,
+    conclusion: `quorumlock's clients enforce this <dfn>quarantine</dfn>; the specification leaves it to the operator. It does not help
+      if a running master evicts a key.`,
   },
   {
     name: "a3",
@@ -103,7 +101,10 @@ const LESSONS = [
     assumption: "A3",
     scenario: "kleppmann-3-clock",
     opens: "b acquires",
-    text: [`The clock of M3 jumps a minute ahead, so the key of ${A} expires there at once. M3 grants ${B} its third vote, and both hold the lock.`],
+    stopsBefore: "The clock of M3",
+    setup: `The clock of M3 jumps a minute ahead.`,
+    question: `${B} reaches M3, M4 and M5 after the jump. Does it get the lock?`,
+    outcome: `So the key of ${A} expires there at once. M3 grants ${B} its third vote, and both hold the lock.`,
   },
   {
     name: "a3-remedy",
@@ -111,10 +112,9 @@ const LESSONS = [
     isRemedy: true,
     scenario: "antirez-3-slewed",
     opens: "a detects",
-    text: [
-      `A time service can <dfn>slew</dfn> a clock: M3 catches up by running 0.5% fast. It keeps the key, and denies ${B}, until ${A} has stopped.`,
-      `That is up to the operator. The lock itself has no defence against a jump.`,
-    ],
+    setup: `A time service can <dfn>slew</dfn> a clock: M3 catches up by running 0.5% fast. ${A} does not extend its lock.`,
+    outcome: `M3 keeps the key, and denies ${B}, until ${A} has stopped.`,
+    conclusion: `The lock has no defence against a jump, and allows for a slew of only 1%. Limit chrony's 8.3% with <code>maxslewrate</code>.`,
   },
   {
     name: "a4",
@@ -122,10 +122,11 @@ const LESSONS = [
     assumption: "A4",
     scenario: "drift-beyond",
     opens: "b acquires",
-    text: [
-      `The masters' clocks run 5% fast, but ${A} allows for only 1%. The keys expire while ${A} still relies
-       on them, and ${B} gets the lock. Both hold it.`,
-    ],
+    stopsBefore: "key expires",
+    setup: `The masters' clocks run 5% fast. ${A} allows for only 1%, and does not extend its lock.`,
+    question: `The TTL is 30 s. Which ends first, the validity of ${A} or its keys?`,
+    outcome: `The keys expire while ${A} still relies on them, and ${B} gets in. Both hold the lock. A watchdog prevents this only while
+      its extensions succeed.`,
   },
   {
     name: "a4-remedy",
@@ -133,10 +134,9 @@ const LESSONS = [
     isRemedy: true,
     scenario: "drift-within",
     opens: "a detects",
-    text: [
-      `Now the clocks run 0.9% fast, which is within the allowance. ${A} stops while the masters still have its keys, and only then does ${B} get the lock.`,
-      `If your clocks can drift more, raise the allowance.`,
-    ],
+    setup: `Now the clocks run 0.9% fast, which is within the allowance. ${A} still does not extend its lock.`,
+    outcome: `It stops while the masters still have its keys, and only then does ${B} get the lock.`,
+    conclusion: `If your clocks can drift more, raise the allowance.`,
   },
   {
     name: "a5",
@@ -144,10 +144,10 @@ const LESSONS = [
     assumption: "A5",
     scenario: "suspended-uncounted",
     opens: "b acquires",
-    text: [
-      `The host of ${A} is suspended for three seconds, and its clock stops. The keys expire and ${B} gets the lock, but ${A} believes that no
-       time has passed. Both hold it.`,
-    ],
+    stopsBefore: "By its own clock",
+    setup: `${A} does not extend its lock. Its host is suspended for three seconds, and its clock stops.`,
+    question: `The TTL is 1 s. How many clients hold the lock after ${B} asks, at 1.5 s?`,
+    outcome: `The keys expire and ${B} gets the lock, but ${A} believes that no time has passed. Both hold it.`,
   },
   {
     name: "a5-remedy",
@@ -155,10 +155,9 @@ const LESSONS = [
     isRemedy: true,
     scenario: "suspended-counted",
     opens: "a belatedly detects",
-    text: [
-      `On Linux, quorumlock reads such a clock. ${A} wakes up, sees that its validity has ended, and abandons its work.`,
-      `This does not help in a frozen virtual machine whose clocks all stop. That needs fencing, the remedy for A6.`,
-    ],
+    setup: `On Linux, quorumlock reads such a clock. Again ${A} does not extend its lock, and is suspended.`,
+    outcome: `${A} wakes up, sees that its validity has ended, and abandons its work.`,
+    conclusion: `This does not help in a frozen virtual machine whose clocks all stop. That needs fencing, the remedy for A6.`,
   },
   {
     name: "a6",
@@ -166,9 +165,10 @@ const LESSONS = [
     assumption: "A6",
     scenario: "payment-paused-holder",
     opens: "a charges",
-    text: [
-      `${A} checks its lock, and is then paused for 10 s. The lock passes to ${B}, which charges the account. ${A} resumes and charges it again.`,
-    ],
+    stopsBefore: "a resumes",
+    setup: `${A} checks its lock, and is then paused for 10 s.`,
+    question: `${B} has made the payment. When ${A} resumes, is the customer charged again?`,
+    outcome: `The lock passes to ${B}, which charges the account. ${A} resumes and charges it again.`,
   },
   {
     name: "a6-remedy",
@@ -176,9 +176,20 @@ const LESSONS = [
     isRemedy: true,
     scenario: "payment-fenced",
     opens: "a is rejected",
-    text: [
-      `quorumlock can give each holder a <dfn>fencing token</dfn>, larger than the one before. The account has seen token 2 from ${B}, so it rejects token 1 from ${A}.`,
-      `In short: Redlock's safety rests on A1 to A6, and no expiring lock can ensure A6. If a late write would be costly, add fencing.`,
-    ],
+    setup: `quorumlock can give each holder a <dfn>fencing token</dfn>, larger than the one before. A client presents it before it reads
+      what decides its write, and again with the write.`,
+    outcome: `The account has seen token 2 from ${B}, so it rejects token 1 from ${A}.`,
+    conclusion: `No expiring lock can ensure A6. If a late write would be costly, add fencing.`,
+  },
+  {
+    name: "a6-reads",
+    title: "Fence the read too",
+    scenario: "payment-fenced-writes",
+    opens: "b finds its lock still valid",
+    stopsBefore: "a resumes",
+    setup: `Here the clients present their tokens only when they write, and ${A} resumes while ${B} is still working.`,
+    question: `${B} has token 2. Does the account reject the write of ${A}, with token 1?`,
+    outcome: `The account has not seen token 2, so it accepts token 1. ${B} has already read "unpaid", and charges it again.`,
+    conclusion: `In short: Redlock's safety rests on A1 to A6. With fencing, present the token before you read what decides the write.`,
   },
 ];

@@ -31,7 +31,9 @@ const FAULT_KINDS = { own: "As written", network: "Network", "client-crash": "Cl
 // ---- State
 
 const initial = (scenario = "payment-paused-holder") => ({ scenario, toml: null, set: [] });
-const lessonState = (lesson) => ({ ...initial(LESSONS[lesson].scenario), lesson });
+const lessonState = (lesson, predicts = false) => ({ ...initial(LESSONS[lesson].scenario), lesson, predicts });
+// With `predict`, a lesson that has a question opens there. The path keeps it from one lesson to the next.
+const lessonLink = ({ name }, predicts) => `#guide=${name}${predicts ? "&predict" : ""}`;
 // The state that the user asked for, and the last one that ran, with its result.
 let wanted, shown;
 let isRunning = false;
@@ -42,15 +44,15 @@ function readUrl() {
   const keys = [...query.keys()];
   const isLesson = keys[0] === "guide";
 
-  const stray = keys.find((key) => !(isLesson ? ["guide"] : ["scenario", "toml", "set"]).includes(key));
-  const mistake = stray === undefined ? "" : `This link's part '${stray}' was ignored. A link has scenario=, toml= and set=, or only guide=.`;
+  const stray = keys.find((key) => !(isLesson ? ["guide", "predict"] : ["scenario", "toml", "set"]).includes(key));
+  const mistake = stray === undefined ? "" : `This link's part '${stray}' was ignored. A link has scenario=, toml= and set=, or guide= and predict.`;
   if (!isLesson) {
     return { state: { ...initial(query.get("scenario") ?? undefined), toml: query.get("toml"), set: query.getAll("set") }, mistake };
   }
 
   const lesson = LESSONS.findIndex(({ name }) => name === query.get("guide"));
   if (lesson < 0) return { state: lessonState(0), mistake: `This link names no lesson: '${query.get("guide")}'. Here is the first one.` };
-  return { state: lessonState(lesson), mistake };
+  return { state: lessonState(lesson, query.has("predict")), mistake };
 }
 
 // The last URL that was followed, as `readUrl` read it.
@@ -94,6 +96,9 @@ let searched = null;
 async function search() {
   // A disabled button would lose the focus.
   if ($("#search").ariaDisabled === "true") return;
+  // The rows are hidden with the verdict.
+  if (document.body.matches(".hides-verdict")) $("#whole").click();
+
   const state = wanted;
   const own = (searched = { fragments: [fragment(state)] });
   const status = element("p", { className: "hint", textContent: "Searching…" });
@@ -178,7 +183,7 @@ async function update(state) {
     message = isLink ? `Cannot open this link: ${result.message}` : result.message;
   } else {
     shown = { state, result };
-    showRun(result, LESSONS[state.lesson]);
+    showRun(result, LESSONS[state.lesson], state.predicts);
     showFile(state.toml === $("#toml").value && !state.set.length);
     if (!isLink) history.replaceState(null, "", fragment(state));
   }
@@ -198,7 +203,7 @@ function finish(message, isLink) {
 
 // ---- Drawing
 
-function showRun({ page, warnings, faults }, lesson) {
+function showRun({ page, warnings, faults }, lesson, predicts) {
   const focused = document.activeElement.id;
   // The simulator has escaped all text in the page.
   const { body } = new DOMParser().parseFromString(page, "text/html");
@@ -211,10 +216,15 @@ function showRun({ page, warnings, faults }, lesson) {
   $("#details").replaceChildren(...parts("header", ".show", ".list", ".claims", "footer"));
   showGuide(lesson);
   if (!lesson) showHandles(faults);
-  enableSteps(lesson?.opens);
+
+  const goToQuestion = enableSteps(lesson?.opens, lesson?.stopsBefore);
+  if (lesson?.question) offerQuestion(lesson, goToQuestion);
+  if (lesson?.question && predicts) goToQuestion();
+
   fitTimeline();
-  captions.disconnect();
-  captions.observe($(".walk"));
+  texts.disconnect();
+  [".walk", ".result", "#guide"].forEach((query) => texts.observe($(query)));
+
   $("#verdict").textContent = $("#result").firstChild.textContent;
   $("#verdict").className = $(".result").classList[1];
   $("#warnings").replaceChildren(...warnings.map((textContent) => element("li", { textContent })));
@@ -226,11 +236,15 @@ function fitTimeline() {
   const [picture, track] = [$("#picture"), $(".track")];
   if (!track) return;
   track.style.zoom = "";
+
+  // On a wide screen the timeline would scroll. On a narrow one it would push the caption out of sight.
   const { clientHeight, scrollHeight } = picture;
-  if (scrollHeight > clientHeight) track.style.zoom = Math.max((clientHeight - 6) / scrollHeight, 0.7);
+  const belowScreen = $("#run").getBoundingClientRect().bottom + scrollY - document.documentElement.clientHeight;
+  const excess = scrollHeight - clientHeight + Math.max(belowScreen + 4, 0);
+  if (excess > 0) track.style.zoom = Math.max((scrollHeight - excess - 6) / scrollHeight, 0.7);
 }
-// A long caption takes height from the timeline.
-const captions = new ResizeObserver(fitTimeline);
+// A long caption, verdict or lesson takes height from the timeline.
+const texts = new ResizeObserver(fitTimeline);
 
 // The text that the editor was last given. If it differs from that, the user has typed.
 let loadedText = "";
@@ -325,6 +339,7 @@ function showGuide(lesson) {
   if (lesson) showLesson(lesson);
 }
 
+const TOPICS = LESSONS.filter(({ isRemedy }) => !isRemedy);
 const heading = ({ assumption, title }) => (assumption ? `${assumption}: ${title}` : title);
 
 function showLesson(lesson) {
@@ -332,7 +347,10 @@ function showLesson(lesson) {
   const topic = lesson.isRemedy ? LESSONS[index - 1] : lesson;
 
   const title = lesson.isRemedy ? `Remedy for ${topic.assumption}: ${lesson.title}` : heading(lesson);
-  const paragraphs = lesson.text.map((innerHTML) => element("p", { innerHTML }));
+  const paragraphs = [element("p", { innerHTML: `${lesson.setup} <span class="outcome">${lesson.outcome}</span>` })];
+  if (lesson.question) paragraphs.push(element("p", { className: "question", innerHTML: lesson.question }));
+  if (lesson.conclusion) paragraphs.push(element("p", { className: "outcome", innerHTML: lesson.conclusion }));
+  if (lesson.intro) paragraphs.unshift(element("p", { innerHTML: lesson.intro }));
   if (lesson.assumption) {
     paragraphs[0].prepend(element("strong", { textContent: "What if not?" }), " ");
 
@@ -346,7 +364,8 @@ function showLesson(lesson) {
   $("#leave").href = fragment(initial(lesson.scenario));
   $("#back").ariaDisabled = index === 0;
   $("#next").textContent = index === LESSONS.length - 1 ? "Finish" : "Next";
-  for (const entry of $("#contents").querySelectorAll("a")) entry.ariaCurrent = entry.hash === `#guide=${topic.name}`;
+  linkContents();
+  TOPICS.forEach((other, place) => { $("#contents").children[place].firstChild.ariaCurrent = other === topic; });
 
   // Only one button is called Next.
   $("[data-go='-1']").textContent = "Earlier";
@@ -354,10 +373,26 @@ function showLesson(lesson) {
   scrollTo({ top: 0, behavior: "instant" });
 }
 
+function linkContents() {
+  const { predicts } = readUrl().state;
+  TOPICS.forEach((topic, place) => { $("#contents").children[place].firstChild.href = lessonLink(topic, predicts); });
+}
+
+// A reader who has asked for one question gets the later ones too, before their answers.
+function offerQuestion(lesson, goToQuestion) {
+  const onclick = () => {
+    history.replaceState(null, "", lessonLink(lesson, true));
+    linkContents();
+    goToQuestion();
+  };
+  $("#whole").before(element("button", { id: "predict", type: "button", textContent: "Predict", onclick }));
+}
+
 // Counts from the URL, which is ahead of the screen while a run is under way, so that no press is lost.
 function turn(by) {
-  const next = LESSONS[(readUrl().state.lesson ?? shown.state.lesson) + by];
-  if (next) location.hash = `guide=${next.name}`;
+  const { lesson, predicts } = readUrl().state;
+  const next = LESSONS[(lesson ?? shown.state.lesson) + by];
+  if (next) location.hash = lessonLink(next, predicts);
   return Boolean(next);
 }
 
@@ -418,6 +453,12 @@ function handle(number, label, nanoseconds, points) {
     moveFault(number, next);
   };
   place(nanoseconds);
+
+  // It is hidden with the step in which its fault begins. Positions are rounded down to whole pixels there.
+  const position = convert(nanoseconds, TIME, PERCENT);
+  const steps = [...$("#steps").children];
+  button.dataset.appears = steps.findLastIndex((step) => Number(step.dataset.from) <= position + 0.001);
+
   button.onpointerdown = (down) => {
     button.setPointerCapture(down.pointerId);
     button.onpointermove = (event) => button.hasPointerCapture(event.pointerId) && place(dropped(event).at_ns);
@@ -476,8 +517,8 @@ $("#back").onclick = () => turn(-1);
 $("#next").onclick = () => turn(1) || $("#leave").click();
 document.addEventListener("keydown", turnByKey);
 
-for (const lesson of LESSONS.filter(({ isRemedy }) => !isRemedy)) {
-  $("#contents").appendChild(element("li")).append(element("a", { href: `#guide=${lesson.name}`, textContent: heading(lesson) }));
+for (const topic of TOPICS) {
+  $("#contents").appendChild(element("li")).append(element("a", { textContent: heading(topic) }));
 }
 
 const { scenarios } = await ask("scenarios").catch((error) => {

@@ -1,7 +1,7 @@
 //! The playground as one file, in a browser that is offline. Run `crates/playground/build` first.
 
 use super::controls::search;
-use super::{Browser, DONE_TWICE, LAPTOP, Page, UPHELD, browser, feedback, guide, serve};
+use super::{Browser, DONE_TWICE, LAPTOP, Page, UPHELD, browser, feedback, guide, serve, stepping};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -146,8 +146,17 @@ fn the_controls_and_released_urls_work() {
 fn the_guided_path_works() {
     let mut page = open(&[]);
     guide::read_every_lesson(&mut page, &url(), LAPTOP);
-    guide::read_every_lesson(&mut page, &url(), super::PHONE);
+    guide::read_every_lesson(&mut page, &url(), super::SHORT_PHONE);
     guide::use_keyboard_and_history(&mut page, &url());
+    assert_eq!(page.0.ask("blocked"), json!([]));
+}
+
+#[test]
+#[ignore = "long: playground; needs chromium"]
+fn a_reader_can_predict() {
+    let mut page = open(&[]);
+    stepping::step_from_the_start(&mut page, &url());
+    stepping::answer_every_question(&mut page, &url(), super::SHORT_PHONE);
     assert_eq!(page.0.ask("blocked"), json!([]));
 }
 

@@ -1,8 +1,9 @@
 //! "Start here": each lesson is true of its run, and the path can be followed by any means.
 
-use super::{DONE_TWICE, Device, LAPTOP, PHONE, Page, UPHELD, on_the_server};
+use super::{DONE_TWICE, Device, LAPTOP, Page, SHORT_PHONE, UPHELD, on_the_server};
 
-const TWO_HOLDERS: &str = "Two clients held the lock at the same time";
+pub(super) const TWO_HOLDERS: &str = "Two clients held the lock at the same time";
+pub(super) const STALE_WRITE: &str = "The resource accepted a write from a stale holder";
 
 struct Lesson {
     name: &'static str,
@@ -15,7 +16,7 @@ struct Lesson {
 }
 
 #[rustfmt::skip]
-const LESSONS: [Lesson; 16] = [
+const LESSONS: [Lesson; 17] = [
     Lesson { name: "lock", verdict: UPHELD, caption: "b asks all five masters for the lock: held by a", facts: &[
         ("M1 to M5 have the key of a", "a asks all five masters for the lock: all grant it"),
         ("the payment is already made", "b reads the status of the payment: already paid"),
@@ -57,33 +58,38 @@ const LESSONS: [Lesson; 16] = [
     ] },
     Lesson { name: "a2-remedy", verdict: UPHELD, caption: "b asks M1, M2, M4 and M5 for the lock", facts: &[
         ("M3 restarts empty", "M3 is back up and has lost all data"),
-        ("may not vote", "too few masters can vote"),
+        ("may not vote", "b checks whether M3 may vote: no, it is in quarantine until"),
         ("b gets only M4 and M5", "for the lock: M4 and M5 grant it"),
     ] },
     Lesson { name: "a3", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
-        ("M3 jumps a minute ahead, so the key of a expires", "M3 is stepped forward by 60 s, losing the key of a"),
+        ("M3 jumps a minute ahead. So the key of a expires", "M3 is stepped forward by 60 s, losing the key of a"),
         ("M3 grants b its third vote", "b asks all five masters for the lock: M3, M4 and M5 grant it"),
     ] },
     Lesson { name: "a3-remedy", verdict: UPHELD, caption: "a detects that it has lost the lock", facts: &[
         ("M3 catches up by running 0.5% fast", r#"drift = ["0%", "0%", "0.5%""#),
         ("denies b", "M3 has granted it to a"),
-        ("It keeps the key", "gives up on the payment: M1, M2 and M3 delete the key"),
+        ("does not extend", "watchdog = false"),
+        ("M3 keeps the key", "gives up on the payment: M1, M2 and M3 delete the key"),
     ] },
     Lesson { name: "a4", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
-        ("run 5% fast", r#"drift = "5%""#),
+        ("run 5% fast", "The clocks of all five masters run 5 % fast. No other fault"),
+        ("does not extend", "watchdog = false"),
         ("The keys expire while a still relies on them", "a's key expires on all five masters while a still relies on it"),
     ] },
     Lesson { name: "a4-remedy", verdict: UPHELD, caption: "a detects that it has lost the lock", facts: &[
         ("run 0.9% fast", r#"drift = "0.9%""#),
+        ("does not extend", "watchdog = false"),
         ("the masters still have its keys", "gives up on the payment: all five masters delete the key"),
         ("does b get the lock", "b acquires the lock"),
     ] },
     Lesson { name: "a5", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
         ("suspended for three seconds", "The host of a is suspended for 3 s"),
+        ("does not extend", "watchdog = false"),
         ("its clock stops", "By its own clock, a holds the lock until 3,988 ms"),
         ("The keys expire", "a's key expires on all five masters"),
     ] },
     Lesson { name: "a5-remedy", verdict: UPHELD, caption: "a belatedly detects that it has lost the lock", facts: &[
+        ("does not extend", "watchdog = false"),
         ("a wakes up", "The host of a resumes"),
         ("abandons its work", "a reads the status of the payment: already paid"),
     ] },
@@ -95,7 +101,30 @@ const LESSONS: [Lesson; 16] = [
     Lesson { name: "a6-remedy", verdict: UPHELD, caption: "a is rejected by the account", facts: &[
         ("token 2 from b", "b acquires the lock with fencing token 2"),
         ("token 1 from a", "a acquires the lock with fencing token 1"),
+        ("presents it before it reads", "b reads the status of the payment, presenting token 2"),
     ] },
+    Lesson { name: "a6-reads", verdict: STALE_WRITE, caption: "charges the account for the payment again", facts: &[
+        ("only when they write", "fence-reads = false"),
+        ("it accepts token 1", "a charges the account for the payment."),
+        (r#"b has already read "unpaid""#, "b reads the status of the payment without presenting its token: unpaid"),
+        ("charges it again", "b finds its lock still valid and charges the account for the payment again"),
+    ] },
+];
+
+/// A lesson, an item of its timeline, and the label that it must have.
+const PICTURES: [(&str, &str, &str); 8] = [
+    ("a2-remedy", "[data-who=M3] .quarantine", "quarantine"),
+    (
+        "a3-remedy",
+        "[data-who=M3] .trouble:not(.link)",
+        "0.5 % fast",
+    ),
+    ("a4", "[data-who=M5] .trouble", "5 % fast"),
+    ("a5", "[data-who=a] .holds", "without extending"),
+    ("a6-remedy", ".account .pays.c1:not(.reads)", "token 2"),
+    ("a6-remedy", "[data-who=b] .holds", "token 2"),
+    ("a6-remedy", ".account .refused", "token 1"),
+    ("a6-reads", ".account .reads.c1", "no token"),
 ];
 
 #[test]
@@ -107,7 +136,7 @@ fn every_lesson_is_true_of_its_run_and_fits_a_laptop() {
 #[test]
 #[ignore = "long; needs chromium"]
 fn every_lesson_fits_a_phone() {
-    on_the_server(|page, url| read_every_lesson(page, url, PHONE));
+    on_the_server(|page, url| read_every_lesson(page, url, SHORT_PHONE));
 }
 
 #[test]
@@ -129,15 +158,28 @@ fn arrives_at(page: &mut Page, number: usize) {
 pub(super) fn read_every_lesson(page: &mut Page, url: &str, device: Device) {
     page.load(url, device);
     page.shows("h1", "Five masters and a paused holder");
-    assert!(page.is_in_sight("#start"));
+    page.photograph(&format!("{}-opening", device.name));
+    for query in ["#start", "#told", ".buttons"] {
+        assert!(page.is_in_sight(query), "{query} of the opening page");
+    }
     page.drag("#start", 0.5, 0.0);
 
     for (index, lesson) in LESSONS.iter().enumerate() {
         arrives_at(page, index + 1);
         page.photograph(&format!("{}-{}", device.name, lesson.name));
         compare_with_the_run(page, lesson);
+        for (_, item, label) in PICTURES.iter().filter(|(name, ..)| *name == lesson.name) {
+            let text = page.get(item, r"innerText.replaceAll('\u00a0', ' ')");
+            assert!(text.as_str().unwrap().contains(label), "{item}: {text}");
 
-        for query in ["#next", "#lesson", "#result", "#picture", "#told"] {
+            let [needed, given] = ["scrollWidth", "clientWidth"]
+                .map(|width| page.get(&format!("{item} span"), width));
+            assert_eq!(needed, given, "{item} of {} is cut off", lesson.name);
+        }
+
+        for query in [
+            "#next", "#lesson", "#result", "#picture", "#told", ".buttons",
+        ] {
             assert!(page.is_in_sight(query), "{query} of {}", lesson.name);
         }
         assert_eq!(page.get("html", "scrollWidth"), device.width);
@@ -146,7 +188,7 @@ pub(super) fn read_every_lesson(page: &mut Page, url: &str, device: Device) {
 
     // The path ends in the playground, with the last run.
     page.waits_for("body", "Is it always safe?");
-    page.shows("h1", "A paused holder, with fencing");
+    page.shows("h1", "with only the writes fenced");
     assert_eq!(page.get("#guide", "hidden"), true);
 }
 
@@ -168,6 +210,11 @@ fn compare_with_the_run(page: &mut Page, lesson: &Lesson) {
 
     let says_two_holders = text.to_lowercase().contains("both hold");
     assert_eq!(says_two_holders, lesson.verdict == TWO_HOLDERS, "{text}");
+
+    // This one is about the remedy, so its heading names no assumption.
+    if lesson.verdict == STALE_WRITE {
+        return page.shows("#told", DONE_TWICE);
+    }
 
     // A red run breaks the assumption in the heading, which has the glossary's words.
     if lesson.verdict != UPHELD {
@@ -239,5 +286,5 @@ pub(super) fn use_keyboard_and_history(page: &mut Page, url: &str) {
     page.shows("#result", UPHELD);
 
     page.get("#contents li:last-child a", "click()");
-    arrives_at(page, 15);
+    arrives_at(page, 17);
 }
