@@ -182,80 +182,88 @@ impl ScenarioFile {
     /// Describes the parts of the scenario that had no effect in this run.
     pub fn warnings(&self, history: &History) -> Vec<String> {
         let mut warnings = Vec::new();
-        let Setting { resource, ends, .. } = self.setting;
-        for (
-            index,
-            ClientSpec {
-                plan: client,
-                is_plain,
-                has_unfenced_reads,
-                clock_ahead_ms,
-                ..
-            },
-        ) in (0..).zip(&self.clients)
-        {
-            let is_naive = client.recipe != LockStrategy::Quorumlock && !is_plain;
-            let has_fence = client.recipe == LockStrategy::Quorumlock && client.fenced;
-            let mut triggers = self.faults.iter().map(|fault| fault.when);
-            let has_fault_at_check = triggers.any(|when| when == Trigger::Checks(index));
-
-            let remarks = [
-                (
-                    client.starts >= ends.max(history.ended).since(Time::ZERO),
-                    "starts after the time-limit",
-                ),
-                (
-                    is_naive && (client.fenced || client.once || client.list.len() > 1),
-                    "does not use quorumlock, so it ignores fencing, try-once and all masters but its first",
-                ),
-                (
-                    is_naive && client.gap > ClientPlan::default().gap,
-                    "never checks its lock, so it ignores write-gap",
-                ),
-                (
-                    !is_naive && client.gap.is_zero() && has_fault_at_check,
-                    "has a write-gap of 0s, so it writes before the fault at its check; no real client can ensure that",
-                ),
-                (
-                    is_naive && self.setting.extension.is_some(),
-                    "has a naive lock or none, so it ignores extension-ttl",
-                ),
-                (
-                    self.without.is_some_and(|rule| !rule.affects(client)),
-                    match has_fence {
-                        true => "is not affected by `without`: with fencing, it keeps this rule",
-                        false => {
-                            "is not affected by `without`, which disables a rule of quorumlock"
-                        }
-                    },
-                ),
-                (
-                    !has_fence && (resource.fence || *is_plain && client.fenced),
-                    "has no fencing token, so the account cannot check one",
-                ),
-                (
-                    !has_fence && *has_unfenced_reads,
-                    "has no fencing token, so it ignores fence-reads",
-                ),
-                (
-                    resource.token && !client.recipe.has_owner_token(),
-                    "has no owner token, so the account cannot check one",
-                ),
-                (
-                    *clock_ahead_ms != 0 && self.model().period.is_none(),
-                    "has no periodic job, so its clock-offset has no effect",
-                ),
-            ];
-            let remarks = remarks.iter().filter(|(applies, _)| *applies);
-            warnings
-                .extend(remarks.map(|(_, text)| format!("client {} {text}", history::name(index))));
+        for (index, client) in (0..).zip(&self.clients) {
+            let remarks = self.remarks_on(index, client, history);
+            warnings.extend(remarks.map(|text| format!("client {} {text}", history::name(index))));
         }
+
         for (number, fault) in (1..).zip(self.faults(history)) {
             if fault.at.is_none() {
                 warnings.push(format!("fault {number} was never triggered"));
             }
         }
         warnings
+    }
+
+    /// Says which of a client's settings had no effect, without the client's name.
+    fn remarks_on(
+        &self,
+        index: u8,
+        spec: &ClientSpec,
+        history: &History,
+    ) -> impl Iterator<Item = &'static str> {
+        let Setting { resource, ends, .. } = self.setting;
+        let ClientSpec {
+            plan: client,
+            is_plain,
+            has_unfenced_reads,
+            clock_ahead_ms,
+            ..
+        } = spec;
+
+        let is_naive = client.recipe != LockStrategy::Quorumlock && !is_plain;
+        let has_fence = client.recipe == LockStrategy::Quorumlock && client.fenced;
+        let mut triggers = self.faults.iter().map(|fault| fault.when);
+        let has_fault_at_check = triggers.any(|when| when == Trigger::Checks(index));
+
+        let remarks = [
+            (
+                client.starts >= ends.max(history.ended).since(Time::ZERO),
+                "starts after the time-limit",
+            ),
+            (
+                is_naive && (client.fenced || client.once || client.list.len() > 1),
+                "does not use quorumlock, so it ignores fencing, try-once and all masters but its first",
+            ),
+            (
+                is_naive && client.gap > ClientPlan::default().gap,
+                "never checks its lock, so it ignores write-gap",
+            ),
+            (
+                !is_naive && client.gap.is_zero() && has_fault_at_check,
+                "has a write-gap of 0s, so it writes before the fault at its check; no real client can ensure that",
+            ),
+            (
+                is_naive && self.setting.extension.is_some(),
+                "has a naive lock or none, so it ignores extension-ttl",
+            ),
+            (
+                self.without.is_some_and(|rule| !rule.affects(client)),
+                match has_fence {
+                    true => "is not affected by `without`: with fencing, it keeps this rule",
+                    false => "is not affected by `without`, which disables a rule of quorumlock",
+                },
+            ),
+            (
+                !has_fence && (resource.fence || *is_plain && client.fenced),
+                "has no fencing token, so the account cannot check one",
+            ),
+            (
+                !has_fence && *has_unfenced_reads,
+                "has no fencing token, so it ignores fence-reads",
+            ),
+            (
+                resource.token && !client.recipe.has_owner_token(),
+                "has no owner token, so the account cannot check one",
+            ),
+            (
+                *clock_ahead_ms != 0 && self.model().period.is_none(),
+                "has no periodic job, so its clock-offset has no effect",
+            ),
+        ];
+        remarks
+            .into_iter()
+            .filter_map(|(applies, text)| applies.then_some(text))
     }
 
     /// Summarizes each `[[fault]]` and its part in a run.
