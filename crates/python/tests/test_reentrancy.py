@@ -428,6 +428,17 @@ def test_top_level_await_outside_asyncio_is_refused(memory):
         eval(cell, {"can_enter": can_enter, "memory": memory}).send(None)
 
 
+def test_exec_in_a_coroutine_outside_asyncio_is_refused(memory):
+    async def holder():
+        with contextlib.ExitStack() as stack:
+            exec("stack.enter_context(lock)", {"stack": stack, "lock": nesting(memory)})
+            await asyncio.sleep(0)  # The next coroutine on this thread would nest.
+
+    with contextlib.closing(holder()) as coroutine:
+        with pytest.raises(RuntimeError, match="outside asyncio"):
+            coroutine.send(None)
+
+
 @pytest.mark.parametrize("wait", [None, 0])
 def test_def_dependency_is_refused(memory, wait):
     def dependency():

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 # The modules that run functions on pool threads, and the functions that return inside a block.
 _POOLS = ("anyio._backends.", "asgiref.", "concurrent.futures.")
 _ENTERING = ("__enter__", "enter_context")
-# The frames that run a program of their own: a shell's cell, and a worker of `multiprocessing`.
-_ENTRY_POINTS = ("<module>", "BaseProcess._bootstrap")
+# The module that runs IPython's cells, and the first frame of a worker of `multiprocessing`.
+_SHELL, _WORKER = "IPython.core.interactiveshell", "BaseProcess._bootstrap"
 
 
 class Owner(NamedTuple):
@@ -73,11 +73,11 @@ def _refuse_shared_thread() -> None:
             raise RuntimeError("a reentrant lock has no owner in a coroutine outside asyncio")
 
         # IPython runs each cell from a coroutine, and a forked worker has its parent's frames.
-        # Neither is suspended while the program runs.
-        if frame.f_code.co_qualname in _ENTRY_POINTS:
+        # Neither goes on to other work, as another coroutine that calls `exec` could.
+        module = str(caller.f_globals.get("__name__"))
+        if module == _SHELL or frame.f_code.co_qualname == _WORKER:
             return
 
-        module = str(caller.f_globals.get("__name__"))
         if frame.f_code.co_name in _ENTERING and module.startswith(_POOLS):
             raise RuntimeError(
                 "a reentrant lock has no owner in a `def` dependency, or another block that a"
