@@ -282,10 +282,13 @@ def test_django_view_nests_in_the_lock_of_its_middleware(memory):
 
 
 def test_context_forgets_the_locks_that_have_ended(memory):
+    def enter(name):
+        with nesting(memory, name) as held:
+            return held
+
     context = contextvars.Context()
-    assert all(context.run(can_enter, memory, f"k{number}") for number in range(20))
-    gc.collect()
-    assert context.run(can_enter, memory) and len(context[_nesting._entered]) < 10
+    kept = [context.run(enter, f"k{number}") for number in range(20)]
+    assert len(context[_nesting._entered]) == 1 and not any(held.is_held for held in kept)
 
 
 @pytest.mark.parametrize("library", [GEVENT, EVENTLET], ids=["gevent", "eventlet"])

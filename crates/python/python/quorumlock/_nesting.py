@@ -12,7 +12,6 @@ Invariants:
    inside a block, and only their contexts tell those jobs apart.
 """
 
-import operator
 import threading
 import weakref
 from contextvars import ContextVar
@@ -45,7 +44,7 @@ class Scope(NamedTuple):
 # By scope and resource.
 _nests = weakref.WeakValueDictionary[tuple[Scope, bytes], "Nest"]()
 # The locks that were entered outside a task. A block may end in another context, which cannot
-# reset this one, so each new entry drops those that are gone.
+# reset this one, so each new entry drops those that have ended.
 _entered: ContextVar[tuple[weakref.ref["Nest"], ...]] = ContextVar("quorumlock.entered", default=())
 
 
@@ -91,7 +90,8 @@ class Nest:
 
     def register(self, scope: Scope) -> None:
         if not scope.owner.task:
-            _entered.set((*filter(operator.call, _entered.get()), weakref.ref(self)))
+            others = [entry for entry in _entered.get() if (nest := entry()) and nest._shares]
+            _entered.set((*others, weakref.ref(self)))
 
         self._keys = [(scope, resource) for resource in self.watch.request.resources]
         for key in self._keys:
