@@ -10,6 +10,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
+from unittest.mock import AsyncMock
 
 import pytest
 import redis
@@ -397,15 +398,34 @@ def test_wrong_kind_of_client(client):
             kind(wrong, "k")
 
 
-def test_async_client_of_valkey_py_is_refused(fleet, key, monkeypatch):
+@pytest.mark.parametrize(
+    "connect", [valkey.asyncio.Valkey.from_url, lambda _: AsyncMock()], ids=["valkey", "mock"]
+)
+def test_async_client_of_another_library_is_refused(fleet, key, connect, monkeypatch):
     monkeypatch.setattr(compat.Lock, "lua_release", None)  # The first client supplies the scripts.
-    with pytest.raises(TypeError, match="AsyncLock"):
-        compat.Lock(valkey.asyncio.Valkey.from_url(fleet.urls[0]), key).acquire()
+    for _ in range(2):
+        with pytest.raises(TypeError, match="AsyncLock"):
+            compat.Lock(connect(fleet.urls[0]), key).acquire()
 
-    with valkey.Valkey.from_url(fleet.urls[0]) as client:
-        with compat.Lock(client, key):
-            assert client.exists(key)
-        assert not client.exists(key)
+        with valkey.Valkey.from_url(fleet.urls[0]) as client:
+            with compat.Lock(client, key):
+                assert client.exists(key)
+            assert not client.exists(key)
+
+
+def test_wrapper_need_not_register_scripts_that_are_cached(fleet, key):
+    class Wrapper:
+        def __getattr__(self, name):
+            return getattr(client, name)
+
+        def register_script(self, text):
+            raise NotImplementedError
+
+    with redis.Redis.from_url(fleet.urls[0]) as client:
+        compat.Lock(client, key)
+        with compat.Lock(Wrapper(), key, timeout=30):
+            assert fleet.count(key) == 1
+    assert fleet.count(key) == 0
 
 
 def test_async_lock_serves_an_async_client_of_valkey_py(fleet, key, monkeypatch):

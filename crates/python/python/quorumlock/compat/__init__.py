@@ -102,16 +102,14 @@ class Lock(BaseLock, redis.lock.Lock):
         _run(self._reacquire())
         return True
 
-    def _is_right_kind(self, client: Any) -> bool:
-        if issubclass(type(client), _mirror.SYNCHRONOUS):
-            return True
-        if not super()._is_right_kind(client):
-            return False
-
-        # Another library's async client, such as valkey-py's, must not get as far as the class's
-        # cache of scripts: no later lock would be released.
-        script = client.register_script(self.LUA_RELEASE_SCRIPT)
-        return not inspect.iscoroutinefunction(type(script).__call__)
+    def register_scripts(self) -> None:
+        # Another library's async client, such as valkey-py's, must not fill the class's cache of
+        # scripts: no later lock would be released.
+        if self.lua_release is None:
+            script = _run(self._reply(self.redis.register_script(self.LUA_RELEASE_SCRIPT)))
+            if inspect.iscoroutinefunction(type(script).__call__):
+                raise self._wrong_client()
+        super().register_scripts()
 
     async def _wait(self, operation: Operation[T]) -> T:
         return wait(operation)

@@ -92,7 +92,8 @@ class BaseLock(_PlainLock):
                 raise InvalidArgument("a Redlock takes replicas in its URLs, as ?replicas=R")
             _arguments.name("name", name)
             return
-        if not (hasattr(redis, "register_script") and self._is_right_kind(redis)):
+        is_right_kind = self._wrong_clients.isdisjoint(type(redis).__mro__)  # `isinstance` is slow.
+        if not is_right_kind or not hasattr(redis, "register_script"):
             raise self._wrong_client()
         if replicas is not None:
             _arguments.integer("replicas", replicas, 0, 255)
@@ -100,9 +101,6 @@ class BaseLock(_PlainLock):
             return
         self._server = server_of(redis)
         self.register_scripts()  # type: ignore[attr-defined]
-
-    def _is_right_kind(self, client: Any) -> bool:
-        return self._wrong_clients.isdisjoint(type(client).__mro__)  # `isinstance` is slow.
 
     def _wrong_client(self) -> TypeError:
         expected = "a Redlock or a client, of redis for Lock and of redis.asyncio for AsyncLock"
