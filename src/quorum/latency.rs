@@ -8,6 +8,8 @@
 //!    of its votes that arrives counts.
 //! 2. The masters that are not slow make a quorum. So when a prompt one fails, or when all are late
 //!    because this process is overloaded, the others are waited for.
+//! 3. A reply is overdue only if this process has seen it missing. Its own pause says nothing about
+//!    the masters that had a request under way.
 
 use super::{Members, Moment, quorum_of};
 use std::time::Duration;
@@ -27,12 +29,48 @@ const MEMORY: Duration = Duration::from_secs(10);
 pub(crate) struct Latency {
     samples: [Duration; SAMPLES],
     count: usize,
+    wait: Wait,
     /// When the latest overdue wait ended.
     overdue_at: Option<Moment>,
     erratic_until: Option<Moment>,
 }
 
+/// The wait for the oldest unanswered request.
+///
+/// It has two checks (invariant 3). A pause can delay a request's write until after the first, and the
+/// second leaves the master time to answer then.
+#[derive(Clone, Copy, Debug, Default)]
+enum Wait {
+    #[default]
+    None,
+    FirstCheck(Moment),
+    SecondCheck(Moment),
+    Overdue,
+}
+
 impl Latency {
+    /// The request that was sent at `sent_at` is now the oldest without a reply.
+    pub(crate) fn begin_wait(&mut self, sent_at: Moment) {
+        let expected = sent_at.plus(self.shortest().saturating_mul(2));
+        self.wait = Wait::FirstCheck(expected.plus(OVERDUE_AFTER / 2));
+    }
+
+    /// When to call [`handle_time`](Self::handle_time), after the replies that have arrived.
+    pub(crate) fn poll_timeout(&self) -> Moment {
+        match self.wait {
+            Wait::FirstCheck(due) | Wait::SecondCheck(due) => due,
+            Wait::None | Wait::Overdue => Moment::MAX,
+        }
+    }
+
+    pub(crate) fn handle_time(&mut self, now: Moment) {
+        self.wait = match self.wait {
+            Wait::FirstCheck(due) if due <= now => Wait::SecondCheck(now.plus(OVERDUE_AFTER / 2)),
+            Wait::SecondCheck(due) if due <= now => Wait::Overdue,
+            Wait::None | Wait::FirstCheck(_) | Wait::SecondCheck(_) | Wait::Overdue => self.wait,
+        };
+    }
+
     pub(crate) fn handle_reply(&mut self, sent_at: Moment, now: Moment) {
         self.handle_end_of_wait(sent_at, now);
         self.samples[self.count % SAMPLES] = now.since(sent_at);
@@ -41,8 +79,7 @@ impl Latency {
 
     /// The wait for a reply has ended, because it came or because its socket was given up.
     pub(crate) fn handle_end_of_wait(&mut self, sent_at: Moment, now: Moment) {
-        let excess = now.since(sent_at).checked_sub(OVERDUE_AFTER);
-        if excess.is_none_or(|excess| excess < self.shortest().saturating_mul(2)) {
+        if !matches!(std::mem::take(&mut self.wait), Wait::Overdue) {
             return;
         }
 
@@ -51,8 +88,8 @@ impl Latency {
             return;
         }
 
-        // A single one may be a server's fork or a pause of this process. Few handles would notice
-        // it, so a second queue would be of no use to them.
+        // A single one may be a server's fork. Few handles would notice it, so a second queue would
+        // be of no use to them.
         let previous = self.overdue_at.replace(now);
         if previous.is_some_and(|previous| sent_at.since(previous) < MEMORY) {
             self.erratic_until = Some(now.plus(MEMORY));

@@ -510,6 +510,7 @@ impl Link {
     pub(super) fn handle_time(&mut self, now: Moment) {
         self.cleanup.handle_time(now);
         self.resume_paused(now);
+        self.latency.handle_time(now);
         if let Some(silence) = &mut self.silence
             && silence.deadline <= now
         {
@@ -522,7 +523,7 @@ impl Link {
         }
     }
 
-    /// When a rejected delete or a held reply is due again, or a silence has lasted too long.
+    /// When a rejected delete or a held reply is due again, or a reply has been missing for too long.
     pub(super) fn poll_timeout(&self) -> Moment {
         let silence = self.silence.as_ref();
         let retry = self.cleanup.next_retry().unwrap_or(Moment::MAX);
@@ -530,7 +531,8 @@ impl Link {
             .paused
             .front()
             .map_or(retry, |(due, _)| retry.min(*due));
-        silence.map_or(retry, |silence| retry.min(silence.deadline))
+        let due = retry.min(self.latency.poll_timeout());
+        silence.map_or(due, |silence| due.min(silence.deadline))
     }
 
     pub(super) fn has_replies(&self) -> bool {
@@ -547,6 +549,9 @@ impl Link {
 
     fn expect_replies(&mut self, now: Moment) {
         let oldest = self.in_flight.front().filter(|_| self.is_up());
+        if let Some(oldest) = oldest {
+            self.latency.begin_wait(oldest.sent_at);
+        }
         self.silence = oldest.map(|oldest| {
             let timeouts = oldest.requests.iter().filter_map(|request| request.timeout);
             let confirmation = oldest.encoded.confirmation.as_ref();

@@ -12,9 +12,18 @@ fn at(millis: u64) -> Moment {
 pub(super) fn after(replies: &[(u64, u64)]) -> Latency {
     let mut latency = Latency::default();
     for (sent, answered) in replies {
+        wait(&mut latency, *sent, *answered);
         latency.handle_reply(at(*sent), at(*answered));
     }
     latency
+}
+
+/// Waits for a reply in a process whose timers fire on time.
+fn wait(latency: &mut Latency, sent: u64, until: u64) {
+    latency.begin_wait(at(sent));
+    while latency.poll_timeout() < at(until) {
+        latency.handle_time(latency.poll_timeout());
+    }
 }
 
 fn near() -> Latency {
@@ -58,8 +67,24 @@ fn one_stall_makes_no_master_slow() {
 }
 
 #[test]
+fn pauses_of_this_process_make_no_master_slow() {
+    for is_written_late in [false, true] {
+        let mut latency = near();
+        for sent in [100, 1_000, 2_000] {
+            latency.begin_wait(at(sent));
+            if is_written_late {
+                latency.handle_time(at(sent + 300));
+            }
+            latency.handle_reply(at(sent), at(sent + 301));
+        }
+        assert!(!is_slow(latency, 2_301));
+    }
+}
+
+#[test]
 fn a_socket_that_is_given_up_counts_as_an_overdue_reply() {
     let mut latency = after(&LOSSY[..2]);
+    wait(&mut latency, 1_000, 1_400);
     latency.handle_end_of_wait(at(1_000), at(1_400));
     assert!(is_slow(latency, 1_400));
 }
