@@ -244,7 +244,9 @@ impl Acquisition<'_> {
         let error = |kind, answers| core.error(kind, resources, answers);
         let error = match (outage, ahead.obstacle) {
             (Some(answers), _) => error(ErrorKind::Unreachable, answers),
-            (None, Some(Obstacle::Refusal(refusal))) => Error::clone(&refusal),
+            (None, Some(Obstacle::Refusal(refusal) | Obstacle::Split(refusal))) => {
+                Error::clone(&refusal)
+            }
             (None, Some(Obstacle::LocalHolder)) => {
                 let error = error(ErrorKind::Held, Vec::new());
                 return Ok(error.behind(resources, ahead.waiters).by_this_handle());

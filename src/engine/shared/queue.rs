@@ -82,6 +82,8 @@ struct Line {
 pub(crate) enum Obstacle {
     /// The masters refused an attempt.
     Refusal(Arc<Error>),
+    /// Their votes were split, and the head has yet to hear from a slow master.
+    Split(Arc<Error>),
     /// Another task of this handle had the lock.
     LocalHolder,
     /// Other handles are ahead in the queue on the masters.
@@ -125,6 +127,7 @@ impl Obstacle {
     pub(crate) fn is_conflict(&self) -> bool {
         match self {
             Self::Refusal(error) => error.is_held(),
+            Self::Split(_) => false,
             Self::LocalHolder | Self::RemoteWaiters => true,
         }
     }
@@ -381,7 +384,7 @@ impl State {
                 made_before,
                 ..
             }) => {
-                let is_answer = matches!(obstacle, Obstacle::Refusal(_));
+                let is_answer = matches!(obstacle, Obstacle::Refusal(_) | Obstacle::Split(_));
                 (Some(obstacle.clone()), is_answer && id < *made_before)
             }
             None => (None, false),

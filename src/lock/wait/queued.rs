@@ -30,6 +30,8 @@ struct Queued<'a, 'b> {
     long_at: Moment,
     /// The latest refusal of its own that had a known cause.
     last_error: Option<Error>,
+    /// A refusal that only a slow master could confirm. It explains a wait that ends without any other.
+    split_error: Option<Error>,
 }
 
 impl Acquisition<'_> {
@@ -72,6 +74,7 @@ impl Acquisition<'_> {
             warn_at: began.plus(self.request.lease.ttl()),
             long_at: began.plus(long_wait(self.request.lease.ttl())),
             last_error,
+            split_error: None,
             acquisition: self,
         };
         match queued.run().await? {
@@ -217,6 +220,14 @@ impl Queued<'_, '_> {
             acquisition
                 .on_refusal
                 .inspect(|callback| callback.call(&error));
+        } else if is_undecided && self.last_error.is_none() && self.split_error.is_none() {
+            // The time may run out before that master answers, and the others have not failed.
+            let error = acquisition.error(refusal, refusal.kind);
+            let error = acquisition.explain(error, None, refused.slow).await?;
+            if self.entry.ahead().obstacle.is_none() {
+                self.entry.share(&Obstacle::Split(Arc::new(error.clone())));
+            }
+            self.split_error = Some(error);
         }
 
         Ok(self.waiter.schedule(&refused, clock::now(), random::draw()))
@@ -321,7 +332,7 @@ impl Queued<'_, '_> {
     }
 
     async fn gave_up(&mut self) -> Result<Error, Error> {
-        let error = match self.last_error.take() {
+        let error = match self.last_error.take().or(self.split_error.take()) {
             Some(error) => error,
             None => self.acquisition.error_behind(self.entry.ahead()).await?,
         };

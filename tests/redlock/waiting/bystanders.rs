@@ -91,3 +91,23 @@ async fn a_slow_master_outvotes_a_stale_key_in_the_only_free_slot() {
     let errors = acquire_and_release(redlock.lock("a").permits(8)).await;
     assert!(errors.is_empty(), "{errors:?}");
 }
+
+/// The shortest waits leave no time for an attempt that awaits the silent master.
+#[tokio::test(start_paused = true)]
+async fn a_wait_that_ends_at_a_split_vote_reports_no_outage() {
+    let memory = Redlock::builder().in_memory_paused(3).await.unwrap();
+    let redlock = memory.handle();
+    memory.hang(2);
+    let noticed = redlock.lock("other").acquire().await.unwrap();
+    tokio::time::sleep(ms(5_000)).await;
+    drop(noticed);
+
+    memory.command(0, &["SET", "a", "holder"]).unwrap();
+    for wait in 2..40 {
+        let crowd = [(); 3].map(|()| tokio::spawn(redlock.lock("a").wait(ms(wait)).acquire()));
+        for waiter in crowd {
+            let error = waiter.await.unwrap().unwrap_err();
+            assert!(error.is_held(), "{wait} ms: {error}");
+        }
+    }
+}
