@@ -219,7 +219,11 @@ function showRun({ page, warnings, faults }, lesson, predicts) {
 
   const goToQuestion = enableSteps(lesson?.opens, lesson?.stopsBefore);
   if (lesson?.question) offerQuestion(lesson, goToQuestion);
-  if (lesson?.question && predicts) goToQuestion();
+  if (lesson?.question && predicts) {
+    goToQuestion();
+    // From Next, the right arrow key would open the remedy, which gives the answer away.
+    $("[data-go='1']").focus({ preventScroll: true });
+  }
 
   fitTimeline();
   texts.disconnect();

@@ -214,7 +214,8 @@ pub(super) fn answer_every_question(page: &mut Page, url: &str, device: Device) 
 
     // A lecturer's link opens at the question, and the answer comes with the violation.
     page.load(&format!("{url}#guide=a2&predict"), device);
-    page.drag("[data-go='1']", 0.5, 0.0);
+    page.press(&["ArrowRight"]);
+    assert_eq!(page.0.ask("location.hash"), "#guide=a2&predict");
     assert_hidden(page, &[TWO_HOLDERS, "Both hold"]);
     page.drag("[data-go='1']", 0.5, 0.0);
     page.shows(".result", TWO_HOLDERS);
