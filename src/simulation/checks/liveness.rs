@@ -256,7 +256,7 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
 
     // Beside a sick master, a waiter may first let a rival go ahead for a share of the last hold.
     let head_start = match plan.has_one_sick_master() {
-        true => mean_hold(history) / 8,
+        true => mean_hold(history) / 16,
         false => 0,
     };
     (mean > 5 * round_trip + head_start).then(|| Violation {

@@ -1,10 +1,9 @@
 //! How long a waiter whose turn is [contested](super::Position::Contested) lets a rival go first.
 //!
-//! Overtaking costs the rival a whole hold, and yielding to nobody leaves the lock idle. So the head
-//! start is a share of the time for which the turn has been contested. That time spans the hold that
-//! has just ended, and grows with each turn that a rival takes.
-//!
-//! Every attempt waits for it, since a timer may fire before the news of a release has been read.
+//! The rival gets a head start when the turn begins, and at each release. Overtaking costs the rival
+//! a whole hold, and yielding to nobody leaves the lock idle. So the head start is a share of the time
+//! for which the turn has been contested: that spans the hold that has just ended, and grows with each
+//! turn that a rival takes.
 
 use crate::quorum::Moment;
 use std::time::Duration;
@@ -14,37 +13,31 @@ pub(super) const SHORTEST: Duration = Duration::from_millis(5);
 /// Covers it on a saturated one.
 const LONGEST: Duration = Duration::from_millis(100);
 /// Bounds the share of a long hold for which the lock then lies idle, if there is no rival.
-const DIVISOR: u32 = 8;
+const DIVISOR: u32 = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HeadStart {
     contested_since: Moment,
-    /// When the attempt that is due may begin.
-    ends_at: Option<Moment>,
+    ends_at: Moment,
 }
 
 impl HeadStart {
     pub(super) fn new(now: Moment) -> Self {
         Self {
             contested_since: now,
-            ends_at: None,
+            ends_at: now.plus(SHORTEST),
         }
     }
 
-    /// A head start that began before the release was of no use to a rival, so it begins again.
-    pub(super) fn handle_release(&mut self) {
-        self.ends_at = None;
+    pub(super) fn handle_release(&mut self, now: Moment) {
+        let share = now.since(self.contested_since) / DIVISOR;
+        self.ends_at = now.plus(share.clamp(SHORTEST, LONGEST));
     }
 
-    /// An attempt is due. Returns the moment until which it must wait, unless it may begin.
-    pub(super) fn poll(&mut self, now: Moment, deadline: Moment) -> Option<Moment> {
-        let length = (now.since(self.contested_since) / DIVISOR).clamp(SHORTEST, LONGEST);
-        let ends_at = self.ends_at.unwrap_or(now.plus(length));
-
-        // The attempt must still fit in before the deadline.
-        let must_wait = now < ends_at && ends_at.plus(length) < deadline;
-        self.ends_at = must_wait.then_some(ends_at);
-        self.ends_at
+    /// The moment until which an attempt must wait. It need not if that would leave it too little time.
+    pub(super) fn yields_until(self, now: Moment, deadline: Moment) -> Option<Moment> {
+        let leaves_time = self.ends_at.plus(LONGEST) < deadline;
+        (now < self.ends_at && leaves_time).then_some(self.ends_at)
     }
 }
 
@@ -58,25 +51,18 @@ mod tests {
 
     #[test]
     fn grows_with_the_contested_time_within_bounds() {
-        for (due, ends) in [(0, 5), (40, 45), (320, 360), (60_000, 60_100)] {
+        for (released, ends) in [(0, 5), (80, 85), (320, 340), (60_000, 60_100)] {
             let mut head_start = HeadStart::new(at(0));
-            assert_eq!(head_start.poll(at(due), Moment::MAX), Some(at(ends)));
-            assert_eq!(head_start.poll(at(ends), Moment::MAX), None);
+            head_start.handle_release(at(released));
+
+            let yields_until = |now| head_start.yields_until(at(now), Moment::MAX);
+            assert_eq!(yields_until(released), Some(at(ends)));
+            assert_eq!(yields_until(ends), None);
         }
     }
 
     #[test]
-    fn begins_again_at_a_release() {
-        let mut head_start = HeadStart::new(at(0));
-        assert_eq!(head_start.poll(at(320), Moment::MAX), Some(at(360)));
-        assert_eq!(head_start.poll(at(352), Moment::MAX), Some(at(360)));
-
-        head_start.handle_release();
-        assert_eq!(head_start.poll(at(352), Moment::MAX), Some(at(396)));
-    }
-
-    #[test]
     fn is_not_given_shortly_before_the_deadline() {
-        assert_eq!(HeadStart::new(at(0)).poll(at(320), at(390)), None);
+        assert_eq!(HeadStart::new(at(0)).yields_until(at(0), at(100)), None);
     }
 }

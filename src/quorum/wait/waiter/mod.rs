@@ -185,7 +185,7 @@ impl Waiter {
         ) && let Some(head_start) = &mut self.head_start
             && self.waiting.release_tracker().due().is_none()
         {
-            head_start.handle_release();
+            head_start.handle_release(now);
         }
 
         match event {
@@ -309,10 +309,9 @@ impl Waiter {
             Next::GiveUp => Step::GiveUp,
             Next::PauseUntil(due) if due > now => Step::SleepUntil(due),
             Next::PauseUntil(_) => {
-                let deadline = self.deadline();
-                if let Some(head_start) = &mut self.head_start
+                if let Some(head_start) = self.head_start
                     && !self.waiting.is_last()
-                    && let Some(until) = head_start.poll(now, deadline)
+                    && let Some(until) = head_start.yields_until(now, self.deadline())
                 {
                     return Step::SleepUntil(until);
                 }
@@ -404,13 +403,13 @@ mod tests {
     fn a_stream_of_releases_postpones_a_contested_attempt_once() {
         let at = |millis| Moment::ZERO.plus(Duration::from_millis(millis));
         let (mut waiter, _) = first_step(Position::Contested, WaitPolicy::Forever);
-        for (release, millis) in [(1, 320), (2, 335), (3, 350)] {
+        for (release, millis) in [(1, 320), (2, 330), (3, 340)] {
             for master in 0..3 {
                 waiter.handle_event(WaiterEvent::Released(master, release), || false, at(millis));
             }
-            assert_eq!(waiter.poll(at(millis)), Step::SleepUntil(at(360)));
         }
-        assert_eq!(waiter.poll(at(360)), Step::Attempt(Fanout::All));
+        assert_eq!(waiter.poll(at(339)), Step::SleepUntil(at(340)));
+        assert_eq!(waiter.poll(at(340)), Step::Attempt(Fanout::All));
     }
 
     #[test]
