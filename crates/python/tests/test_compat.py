@@ -10,7 +10,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, MagicMock, patch
 
 import pytest
 import redis
@@ -449,3 +449,9 @@ def test_awaitable_reply_is_no_grant(fleet, key):
 
     with pytest.raises(TypeError, match="AsyncLock"):
         compat.Lock(Wrapper(), key).acquire()
+
+
+def test_patch_of_redis_pys_do_acquire_stays_in_effect(client, key):
+    compat.Lock(client, key)  # The first client supplies the scripts.
+    with patch.object(redis.lock.Lock, "do_acquire", return_value=False):
+        assert not compat.Lock(MagicMock(), key).acquire(blocking=False)

@@ -15,6 +15,8 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import redis as redis_py
+import redis.asyncio.lock
+import redis.lock
 from redis.exceptions import LockError, LockNotOwnedError, NoPermissionError, ResponseError
 
 from .. import _clock, _statement
@@ -44,6 +46,8 @@ _MIN_TTL = 1
 _QUARANTINE_POLL_SECONDS = 0.1
 # A judgement may itself change the marker, and so may other clients.
 _MAX_JUDGEMENTS = 8
+# As they were at import. A test or a tracer may replace them later.
+_STOCK_DO_ACQUIRE = (redis.lock.Lock.do_acquire, redis.asyncio.lock.Lock.do_acquire)
 
 
 class _PlainLock(Judge):
@@ -206,6 +210,9 @@ class _PlainLock(Judge):
 
     async def _set(self, token: Any) -> bool:
         """As redis-py's `do_acquire`, which would hide the reply from `_reply`."""
+        if self._replaced.do_acquire not in _STOCK_DO_ACQUIRE:
+            return bool(await self._reply(self._replaced.do_acquire(self, token)))
+
         milliseconds = int(self.timeout * 1000) if self.timeout else None
         return bool(await self._reply(self.redis.set(self.name, token, nx=True, px=milliseconds)))
 
