@@ -214,6 +214,7 @@ pub(super) fn answer_every_question(page: &mut Page, url: &str, device: Device) 
 
     // A lecturer's link opens at the question, and the answer comes with the violation.
     page.load(&format!("{url}#guide=a2&predict"), device);
+    page.waits_for("#told", "M3 is back up");
     page.press(&["ArrowRight"]);
     assert_eq!(page.0.ask("location.hash"), "#guide=a2&predict");
     assert_hidden(page, &[TWO_HOLDERS, "Both hold"]);
