@@ -251,15 +251,16 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
             waits && !std::mem::replace(&mut has_waited[demand.request.client], true);
         demand.from > warm_up && !is_first_wait
     });
-    let idle = Vec::from_iter(after_warm_up.map(idle));
-    let mean = idle.iter().sum::<Millis>().checked_div(idle.len() as u64)?;
 
     // Beside a sick master, a waiter may first let a rival go ahead for a share of the last hold.
-    let head_start = match plan.has_one_sick_master() {
-        true => mean_hold(history) / 16,
+    let head_start = |demand: &Demand| match plan.has_one_sick_master() {
+        true => longest_hold_during(demand, history) / 16,
         false => 0,
     };
-    (mean > 5 * round_trip + head_start).then(|| Violation {
+    let idle = after_warm_up.map(|demand| idle(demand).saturating_sub(head_start(demand)));
+    let idle = Vec::from_iter(idle);
+    let mean = idle.iter().sum::<Millis>().checked_div(idle.len() as u64)?;
+    (mean > 5 * round_trip).then(|| Violation {
         check: Check::Latency,
         at: plan.duration,
         detail: format!(
@@ -268,10 +269,11 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
     })
 }
 
-fn mean_hold(history: &History) -> Millis {
-    let ended = history.holds.iter().filter(|hold| hold.until != FOREVER);
-    let lengths = Vec::from_iter(ended.map(|hold| hold.until - hold.from));
-    lengths.iter().sum::<Millis>() / lengths.len().max(1) as u64
+/// The length of the longest hold that ended while the demand lasted.
+fn longest_hold_during(demand: &Demand, history: &History) -> Millis {
+    let holds = history.holds.iter();
+    let ended = holds.filter(|hold| (demand.from..demand.until).contains(&hold.until));
+    ended.map(|hold| hold.until - hold.from).max().unwrap_or(0)
 }
 
 /// The intervals in which each lock was held.
