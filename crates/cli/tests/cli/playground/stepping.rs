@@ -163,7 +163,7 @@ pub(super) fn step_from_the_start(page: &mut Page, url: &str) {
     page.drag("[data-go='1']", 0.5, 0.0);
     assert_hidden(page, &[UPHELD, "pays"]);
 
-    // Whoever searches wants to know.
+    // Starting a search shows the whole run again.
     page.get("#search", "click()");
     page.shows(".result", UPHELD);
 }
