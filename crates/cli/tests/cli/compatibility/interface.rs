@@ -12,17 +12,22 @@ use std::process::Command;
 /// The lines of any release's fixture `name` that `observe` does not produce for the current binary.
 fn missing(name: &str, observe: impl Fn(fn() -> Command) -> BTreeSet<String>) -> BTreeSet<String> {
     Release::record(name, || {
-        Vec::from_iter(observe(|| Release::latest().command())).join("\n")
+        let earlier = Release::all().filter(|release| *release != Release::latest());
+        let added = &observe(|| Release::latest().command()) - &union(name, earlier);
+        Vec::from_iter(added).join("\n")
     });
-    let recorded = Vec::from_iter(Release::all().map(|release| release.read(name)));
-    assert!(
-        recorded.iter().all(|list| list.lines().count() > 20),
-        "{name} is truncated"
-    );
-    let found = observe(bare);
-    let lines = recorded.iter().flat_map(|list| list.lines());
+
+    let recorded = union(name, Release::all());
+    assert!(recorded.len() > 200, "{name} is truncated");
+    &recorded - &observe(bare)
+}
+
+/// The lines of these releases' fixtures `name`. A release need not repeat an earlier one's lines.
+fn union(name: &str, releases: impl Iterator<Item = Release>) -> BTreeSet<String> {
+    let lists = Vec::from_iter(releases.map(|release| release.read(name)));
+    let lines = lists.iter().flat_map(|list| list.lines());
     lines
-        .filter(|line| !found.contains(*line))
+        .filter(|line| !line.is_empty())
         .map(str::to_owned)
         .collect()
 }

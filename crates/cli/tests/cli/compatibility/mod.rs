@@ -34,6 +34,7 @@ fn commits() -> impl Iterator<Item = &'static str> {
 /// - 5 adds links, clock floors, repaired periods and forgotten jobs.
 /// - 6 adds no stored record.
 /// - 7 adds PostgreSQL's table of periods.
+/// - 8 adds the scenario key `fence-reads`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Release(pub(crate) usize);
 
