@@ -455,3 +455,22 @@ def test_patch_of_redis_pys_do_acquire_stays_in_effect(client, key):
     compat.Lock(client, key)  # The first client supplies the scripts.
     with patch.object(redis.lock.Lock, "do_acquire", return_value=False):
         assert not compat.Lock(MagicMock(), key).acquire(blocking=False)
+
+
+def test_wrapper_that_equals_redis_pys_do_acquire_stays_in_effect(client, key):
+    """A proxy made with wrapt compares equal to what it wraps."""
+    wrapper = MagicMock(return_value=False)
+    wrapper.__eq__.return_value = True
+    compat.Lock(client, key)
+    with patch.object(redis.lock.Lock, "do_acquire", wrapper):
+        assert not compat.Lock(MagicMock(), key).acquire(blocking=False)
+
+
+@pytest.mark.parametrize("base", [redis.lock.Lock, compat.Lock])
+def test_each_script_is_registered_once(base, key):
+    class Fresh(base):
+        lua_release = lua_extend = lua_reacquire = None
+
+    scripts = [MagicMock(), MagicMock(), MagicMock()]
+    Fresh(MagicMock(**{"register_script.side_effect": scripts}), key)
+    assert [Fresh.lua_release, Fresh.lua_extend, Fresh.lua_reacquire] == scripts

@@ -109,6 +109,7 @@ class Lock(BaseLock, redis.lock.Lock):
             script = _run(self._reply(self.redis.register_script(self.LUA_RELEASE_SCRIPT)))
             if inspect.iscoroutinefunction(type(script).__call__):
                 raise self._wrong_client()
+            type(self).lua_release = script
         super().register_scripts()
 
     async def _wait(self, operation: Operation[T]) -> T:

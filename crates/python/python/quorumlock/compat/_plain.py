@@ -210,7 +210,8 @@ class _PlainLock(Judge):
 
     async def _set(self, token: Any) -> bool:
         """As redis-py's `do_acquire`, which would hide the reply from `_reply`."""
-        if self._replaced.do_acquire not in _STOCK_DO_ACQUIRE:
+        # By identity, since a wrapper made with wrapt equals what it wraps.
+        if all(self._replaced.do_acquire is not stock for stock in _STOCK_DO_ACQUIRE):
             return bool(await self._reply(self._replaced.do_acquire(self, token)))
 
         milliseconds = int(self.timeout * 1000) if self.timeout else None
