@@ -16,10 +16,12 @@ pub(crate) fn crypto_provider() -> Result<Arc<CryptoProvider>, &'static str> {
     }
     match built_in_providers() {
         [Some(only), None] | [None, Some(only)] => Ok(Arc::new(only)),
-        _ => Err(
-            "TLS needs a crypto provider: add rustls with its feature 'ring', and call \
-             rustls::crypto::ring::default_provider().install_default() first",
+        [None, None] => Err(
+            "TLS needs a crypto provider: run `cargo add rustls@0.23`, or call \
+             install_default() on a provider of your own first",
         ),
+        [Some(_), Some(_)] => Err("TLS needs a crypto provider, and rustls has two: call \
+             rustls::crypto::aws_lc_rs::default_provider().install_default() first"),
     }
 }
 
@@ -42,6 +44,22 @@ fn built_in_providers() -> [Option<CryptoProvider>; 2] {
             ring::default_provider().into(),
             aws_lc_rs::default_provider().into(),
         ]
+    }
+}
+
+/// Whether redis-rs keeps a copy of the system's authorities, which shows that it trusts those. It has
+/// none with its features for webpki-roots or native-tls, or before 1.8.4.
+#[cfg(feature = "tls")]
+#[expect(clippy::allow_attributes, reason = "only one of the two lints fires")]
+#[allow(dead_code, unused_imports)]
+pub(crate) fn redis_caches_system_roots() -> bool {
+    use std::any::Any;
+
+    fn invalidate_cert_bundle() {}
+    let absent = invalidate_cert_bundle.type_id();
+    {
+        use redis::*;
+        invalidate_cert_bundle.type_id() != absent
     }
 }
 

@@ -3,7 +3,7 @@
 //! Invariants:
 //! 1. The server always proves that it has its certificate's private key.
 //! 2. With neither a fingerprint nor a chain check, every server is rejected.
-//! 3. A rejection names the certificate's fingerprint.
+//! 3. A rejection by our own verifier names the certificate's fingerprint.
 
 use super::Fingerprint;
 use super::features::crypto_provider;
@@ -14,7 +14,7 @@ use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{
-    ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, SignatureScheme,
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     SupportedProtocolVersion,
 };
 use std::fmt;
@@ -41,7 +41,24 @@ pub(crate) fn client_config(
     identity: Option<&(Vec<u8>, Vec<u8>)>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ClientConfig, String> {
-    let builder = builder(pins, chain_check, &[], versions)?;
+    with_identity(builder(pins, chain_check, &[], versions)?, identity)
+}
+
+/// As [`client_config`], with rustls's own verifier.
+pub(crate) fn standard_config(
+    roots: Arc<RootCertStore>,
+    identity: Option<&(Vec<u8>, Vec<u8>)>,
+) -> Result<ClientConfig, String> {
+    let builder = ClientConfig::builder_with_provider(crypto_provider()?)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?;
+    with_identity(builder.with_root_certificates(roots), identity)
+}
+
+fn with_identity(
+    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    identity: Option<&(Vec<u8>, Vec<u8>)>,
+) -> Result<ClientConfig, String> {
     let Some((chain, key)) = identity else {
         return Ok(builder.with_no_client_auth());
     };

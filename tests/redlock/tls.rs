@@ -1,12 +1,12 @@
 //! TLS, by URL and by redis-rs's own types: `cargo test --features tls tls::`.
 //!
-//! Only the manual's example installs a crypto provider. The other tests rely on the library
-//! finding the single provider that is compiled into rustls.
+//! No test installs a crypto provider: the library finds the single one that is compiled into rustls.
 
 #![cfg(feature = "tls")]
 
+mod authorities;
+mod features;
 mod keys;
-#[expect(deprecated, reason = "the tests use ring, as the command does")]
 mod manual;
 
 use crate::config::handshake::refusal;

@@ -62,15 +62,13 @@ impl MasterAddress {
     pub fn with_tls(mut self, tls: &Tls) -> Self {
         if let Ok(Endpoint::Server(server)) = &mut self.endpoint {
             match tls.apply(server.info.clone()) {
+                // Its `info` must go on trusting no authority.
                 #[cfg(feature = "tls")]
-                Ok(_) if server.pins.is_some() => {
-                    if let (Some(pins), Some(identity)) = (&mut server.pins, &tls.identity) {
-                        pins.identity = Some(identity.clone());
-                    }
-                }
+                Ok(_) if !server.tls.pins.is_empty() => server.tls.set_certificates(tls),
                 Ok(info) => {
                     server.info = info;
-                    server.has_authorities = tls.authorities.is_some();
+                    #[cfg(feature = "tls")]
+                    server.tls.set_certificates(tls);
                 }
                 Err(error) => self.endpoint = Err(error.to_string()),
             }
@@ -198,17 +196,17 @@ impl MasterAddress {
         Box::pin(group.locate(&endpoint, timeout)).await
     }
 
-    /// Trusts only these certificates, unless there are none.
+    /// Marks the address as a URL's, and trusts only the certificates that this pins, if any.
     #[cfg(feature = "tls")]
-    fn pinned(mut self, fingerprints: Vec<crate::config::Fingerprint>) -> Self {
-        use super::pinned::{Pins, without_authorities};
-        if let (Ok(Endpoint::Server(server)), false) = (&mut self.endpoint, fingerprints.is_empty())
-        {
-            server.pins = Some(Pins {
-                fingerprints,
-                identity: None,
-            });
-            match without_authorities(server.info.clone()) {
+    fn with_url_pins(mut self, fingerprints: Vec<crate::config::Fingerprint>) -> Self {
+        let Ok(Endpoint::Server(server)) = &mut self.endpoint else {
+            return self;
+        };
+        server.tls.is_from_url = true;
+
+        if !fingerprints.is_empty() {
+            server.tls.pins = fingerprints;
+            match super::tls::without_authorities(server.info.clone()) {
                 Ok(info) => server.info = info,
                 Err(error) => self.endpoint = Err(error.to_string()),
             }
@@ -218,7 +216,7 @@ impl MasterAddress {
 
     /// redis-rs may have TLS without our feature, but cannot check a fingerprint.
     #[cfg(not(feature = "tls"))]
-    fn pinned(self, fingerprints: Vec<crate::config::Fingerprint>) -> Self {
+    fn with_url_pins(self, fingerprints: Vec<crate::config::Fingerprint>) -> Self {
         if fingerprints.is_empty() {
             self
         } else {
@@ -229,6 +227,9 @@ impl MasterAddress {
     /// The endpoint and its display name, or why the address is unusable.
     pub(crate) fn resolve(self) -> Result<(Endpoint, String), String> {
         let endpoint = self.endpoint?;
+        #[cfg(feature = "tls")]
+        let endpoint = endpoint.detached();
+
         let shown = match &endpoint {
             Endpoint::Server(server) => match server.info.addr() {
                 addr if addr.is_supported() => {
@@ -292,7 +293,7 @@ impl From<&str> for MasterAddress {
             Ok(parsed) => Self {
                 group: parsed.group,
                 warnings: parsed.warnings,
-                ..Self::from(parsed.info).pinned(parsed.pins)
+                ..Self::from(parsed.info).with_url_pins(parsed.pins)
             },
             Err(error) => Self::new(Err(error.to_string())),
         }

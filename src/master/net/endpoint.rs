@@ -2,9 +2,9 @@
 //!
 //! Higher layers treat both alike. In-process masters need the feature `testing`.
 
-#[cfg(feature = "tls")]
-use super::pinned::Pins;
 use super::secret::one_line;
+#[cfg(feature = "tls")]
+use super::tls::TlsSettings;
 use super::transport::Connection;
 use crate::config::credentials::{CredentialsCache, Provider};
 use crate::config::group::Node;
@@ -42,11 +42,8 @@ pub(crate) enum Endpoint {
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) info: ConnectionInfo,
-    /// Replaces the certificates in `info`.
     #[cfg(feature = "tls")]
-    pub(super) pins: Option<Pins>,
-    /// `info` is known to have authorities of its own, so the system's do not matter.
-    pub(super) has_authorities: bool,
+    pub(super) tls: TlsSettings,
     credentials: Option<Arc<CredentialsCache>>,
     /// Replaces the URL's login for Sentinels.
     sentinel_login: Option<Box<Credentials>>,
@@ -68,8 +65,7 @@ impl Endpoint {
         Self::Server(Box::new(Server {
             info,
             #[cfg(feature = "tls")]
-            pins: None,
-            has_authorities: false,
+            tls: TlsSettings::default(),
             credentials: None,
             sentinel_login: None,
             announcer: None,
@@ -97,6 +93,13 @@ impl Endpoint {
             server.credentials = provider.map(cache);
             server.needs_marker = needs_marker;
         })
+    }
+
+    /// A copy that shares no read of the system's authorities. An address may outlive a fork, and
+    /// its parent's read would never end in the child.
+    #[cfg(feature = "tls")]
+    pub(super) fn detached(&self) -> Self {
+        self.modified(|server| server.tls.system_roots = Default::default())
     }
 
     pub(crate) fn server(&self) -> Option<&Server> {
@@ -203,8 +206,8 @@ impl Endpoint {
                 server.sentinel_login.clone_from(&rotated.sentinel_login);
             }
             #[cfg(feature = "tls")]
-            if let Some(pins) = server.pins.as_mut().filter(|_| !rotated.pins.is_empty()) {
-                pins.fingerprints.clone_from(&rotated.pins);
+            if !server.tls.pins.is_empty() && !rotated.pins.is_empty() {
+                server.tls.pins.clone_from(&rotated.pins);
             }
         })
     }
@@ -227,17 +230,24 @@ impl Endpoint {
         self.server()?.info.redis_settings().password()
     }
 
-    /// Opens a connection. Call it inside [`log_in`](Self::log_in), which supplies the credentials.
-    pub(super) async fn dial(&self, config: &AsyncConnectionConfig) -> RedisResult<Connection> {
+    /// Opens a connection. Call it inside [`log_in`](Self::log_in), which supplies the credentials
+    /// and enforces `timeout`.
+    pub(super) async fn dial(
+        &self,
+        config: &AsyncConnectionConfig,
+        #[cfg_attr(not(feature = "tls"), expect(unused_variables))] timeout: Duration,
+    ) -> RedisResult<Connection> {
         let opened = match self {
+            #[cfg(feature = "tls")]
+            Self::Server(server) if server.tls.can_dial(&server.info) => {
+                return server.tls.dial(&server.info, config.clone(), timeout).await;
+            }
             Self::Server(server) => {
-                #[cfg(feature = "tls")]
-                if let Some(pins) = &server.pins {
-                    return pins.dial(&server.info, config.clone()).await;
-                }
                 let client = Client::open(server.info.clone())?;
                 if matches!(server.info.addr(), ConnectionAddr::TcpTls { .. }) {
-                    dial_off_thread(client, config.clone(), server.has_authorities).await
+                    #[cfg(feature = "tls")]
+                    server.tls.refresh_redis_roots(timeout).await?;
+                    dial_off_thread(client, config.clone()).await
                 } else {
                     client
                         .get_multiplexed_async_connection_with_config(config)
@@ -259,7 +269,7 @@ impl Endpoint {
         config: &AsyncConnectionConfig,
         timeout: Duration,
     ) -> Result<Connection, Fault> {
-        let open = |endpoint: Self| async move { Ok(endpoint.dial(config).await?) };
+        let open = |endpoint: Self| async move { Ok(endpoint.dial(config, timeout).await?) };
         self.log_in(timeout, open).await
     }
 
@@ -354,22 +364,16 @@ fn sentinel_login_hint(password: Option<&str>) -> &'static str {
     }
 }
 
-/// Connects on the blocking pool. A TLS connect may read the system's certificate store, so
+/// Lets redis-rs connect over TLS, on the blocking pool. It may read the system's certificate store, so
 /// retrying a dead master would otherwise keep stalling the thread that serves the live ones.
 async fn dial_off_thread(
     client: Client,
     config: AsyncConnectionConfig,
-    has_authorities: bool,
 ) -> RedisResult<MultiplexedConnection> {
     // The caller has a timeout. A timer here would panic if the runtime shut down meanwhile.
     let config = config.set_connection_timeout(None);
     let (mut sender, receiver) = tokio::sync::oneshot::channel();
     let dial = async move {
-        if !has_authorities {
-            #[cfg(feature = "tls")]
-            super::system_roots::refresh();
-        }
-
         tokio::select! {
             () = sender.closed() => {}
             opened = client.get_multiplexed_async_connection_with_config(&config) => {

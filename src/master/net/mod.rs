@@ -4,10 +4,12 @@ pub(super) mod address;
 pub(super) mod connect;
 pub(super) mod endpoint;
 pub(super) mod open;
-#[cfg(feature = "tls")]
-pub(super) mod pinned;
 pub(super) mod secret;
 pub(super) mod subscriber;
 #[cfg(feature = "tls")]
 mod system_roots;
+#[cfg(feature = "tls")]
+mod tls;
+#[cfg(feature = "tls")]
+mod tls_probe;
 pub(super) mod transport;

@@ -57,16 +57,12 @@ pub(crate) async fn open(
     Err(match fault.kind() {
         FaultKind::ConnectionLost => explain_disconnect(endpoint, server, timeout, fault).await,
         #[cfg(feature = "tls")]
-        FaultKind::Untrusted if server.pins.is_none() => {
-            let presented = tokio::time::timeout(timeout / 4, super::pinned::presented(info));
-            match presented.await {
-                Ok(Some(fingerprint)) => fault.followed_by(&fingerprint),
-                _ => fault,
-            }
+        FaultKind::Untrusted if server.tls.pins.is_empty() => {
+            explain_untrusted(server, timeout / 4, fault).await
         }
         #[cfg(feature = "tls")]
         FaultKind::Auth if fault.is_handshake_failure() => {
-            let cause = tokio::time::timeout(timeout / 2, super::pinned::incompatibility(info));
+            let cause = tokio::time::timeout(timeout / 2, super::tls_probe::incompatibility(info));
             cause.await.ok().flatten().unwrap_or(fault)
         }
         // rustls has received something other than TLS.
@@ -89,7 +85,7 @@ async fn negotiate(
         Ok::<(), ()>(())
     });
 
-    match endpoint.dial(&resp3).await {
+    match endpoint.dial(&resp3, timeout).await {
         // Fall back to RESP2, where the end of an idle connection is only noticed at the next request.
         // NOAUTH despite a password comes from a Valkey whose HELLO is disabled: a working HELLO
         // would have checked the password.
@@ -97,10 +93,28 @@ async fn negotiate(
             if lacks_resp3(&error)
                 || endpoint.password().is_some() && error.code() == Some("NOAUTH") =>
         {
-            Ok(endpoint.with_resp2().dial(&config(timeout)).await?)
+            Ok(endpoint
+                .with_resp2()
+                .dial(&config(timeout), timeout)
+                .await?)
         }
         opened => Ok(opened?),
     }
+}
+
+/// Adds the files that may have had the server's authority, and its certificate's fingerprint.
+#[cfg(feature = "tls")]
+async fn explain_untrusted(server: &Server, limit: Duration, mut fault: Fault) -> Fault {
+    let (skipped, presented) = tokio::join!(
+        tokio::time::timeout(limit, server.tls.system_roots.skipped()),
+        tokio::time::timeout(limit, super::tls_probe::presented(&server.info)),
+    );
+    for observation in [skipped, presented] {
+        if let Ok(Some(text)) = observation {
+            fault = fault.followed_by(&text);
+        }
+    }
+    fault
 }
 
 /// Finds out why the peer closed the connection during the handshake.
@@ -165,12 +179,12 @@ async fn wrong_scheme(server: &Server) -> Option<Fault> {
 async fn closes_on_hello(endpoint: &Endpoint, timeout: Duration) -> bool {
     let minimal = endpoint.with_resp2();
     let config = config(timeout);
-    let Ok(mut control) = minimal.dial(&config).await else {
+    let Ok(mut control) = minimal.dial(&config, timeout).await else {
         return false;
     };
 
     for _ in 0..2 {
-        let Ok(mut probe) = minimal.dial(&config).await else {
+        let Ok(mut probe) = minimal.dial(&config, timeout).await else {
             return false;
         };
         let closes = answers_ping(&mut probe).await

@@ -1,39 +1,211 @@
-//! Makes redis-rs notice a change of the system's certificate authorities.
+//! Reads the system's certificate authorities for each connection, so that a client follows changes.
 //!
-//! From 1.8.4 on, it parses them once per process. A running client would then reject a server whose
-//! authority was added later, and go on trusting one that was removed.
+//! Invariants:
+//! 1. A master has at most one read under way, however many connects give up waiting for it.
+//! 2. No lock is process-wide, so a forked child inherits none.
 
+use crate::quorum::Moment;
+use crate::sys::clock;
+use rustls::RootCertStore;
+use rustls_native_certs::{CertificateResult, ErrorKind, load_certs_from_paths};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use std::{env, fs, io};
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 
-/// The hash of the certificates that were last seen.
-static SEEN: AtomicU64 = AtomicU64::new(0);
+/// A connect may need several handshakes in a row, as for Sentinels or a server without RESP3. A read
+/// is slow if this many would not fit into the connect timeout.
+const HANDSHAKES_PER_CONNECT: u32 = 4;
+/// How long a slow read serves further connections. It exceeds the longest pause between reconnects.
+const SLOW_READ_LIFETIME: Duration = Duration::from_secs(10);
+/// How many skipped files an error names.
+const MAX_NAMED: usize = 3;
 
-/// Reads the system's certificates, which blocks, and clears redis-rs's copy if they have changed.
-///
-/// Clearing it every time would be simpler. But redis-rs reloads under a global mutex, for which
-/// other connections wait, and which stays locked in a child that is forked meanwhile.
-pub(super) fn refresh() {
-    let mut hasher = DefaultHasher::new();
-    let certificates = rustls_native_certs::load_native_certs().certs;
-    certificates.hash(&mut hasher);
+/// One master's latest read. The mutex stays locked while another is under way.
+#[derive(Clone, Default)]
+pub(super) struct SystemRoots(Arc<Mutex<Option<Snapshot>>>);
 
-    // The hash is stored last, so that a parallel connect cannot use the old copy meanwhile.
-    let hash = hasher.finish();
-    if SEEN.load(Ordering::Acquire) != hash {
-        clear_cache();
-        SEEN.store(hash, Ordering::Release);
+// `MasterAddress` is unwind safe. A panic cannot leave a snapshot half replaced.
+impl UnwindSafe for SystemRoots {}
+impl RefUnwindSafe for SystemRoots {}
+
+impl SystemRoots {
+    /// The present authorities. If the future is dropped, its read goes on for the next caller.
+    pub(super) async fn load(&self, connect_timeout: Duration) -> io::Result<Arc<RootCertStore>> {
+        let asked = clock::now();
+        let mut latest = Arc::clone(&self.0).lock_owned().await;
+        if let Some(snapshot) = &*latest
+            && snapshot.serves(asked, connect_timeout)
+        {
+            return Ok(Arc::clone(&snapshot.roots));
+        }
+
+        spawn_blocking(move || Ok(Arc::clone(&latest.insert(Snapshot::read()?).roots))).await?
+    }
+
+    /// Names the files that the latest read has skipped, if any.
+    pub(super) async fn skipped(&self) -> Option<String> {
+        let latest = self.0.lock().await;
+        let skipped = &latest.as_ref()?.skipped;
+        if skipped.is_empty() {
+            return None;
+        }
+
+        let named = skipped.iter().take(MAX_NAMED);
+        let mut list = Vec::from_iter(named.map(|path| format!("{path:?}"))).join(", ");
+        if skipped.len() > MAX_NAMED {
+            list += &format!(" and {} more", skipped.len() - MAX_NAMED);
+        }
+        Some(format!(
+            "the system's authorities in {list} are unreadable or invalid, and were skipped"
+        ))
+    }
+
+    /// Clears redis-rs's copy of the authorities if they have changed. It parses them only once.
+    ///
+    /// Clearing it every time would be simpler. But redis-rs reloads under a global mutex, for which
+    /// other connections wait, and which stays locked in a child that is forked meanwhile.
+    pub(super) async fn refresh_redis(&self, connect_timeout: Duration) -> io::Result<()> {
+        static SEEN: AtomicU64 = AtomicU64::new(0);
+
+        let mut hasher = DefaultHasher::new();
+        self.load(connect_timeout).await?.roots.hash(&mut hasher);
+        let hash = hasher.finish();
+        if SEEN.load(Ordering::Acquire) == hash {
+            return Ok(());
+        }
+
+        // The hash is stored last, so that a parallel connect cannot use the old copy meanwhile.
+        let clear = move || {
+            clear_redis_cache();
+            SEEN.store(hash, Ordering::Release);
+        };
+        Ok(spawn_blocking(clear).await?)
     }
 }
 
-/// redis-rs has neither the cache nor its function before 1.8.4, or if the application enables its
-/// feature for native-tls or webpki-roots. Where it has, the glob import shadows the empty function.
+/// The result of one read.
+struct Snapshot {
+    roots: Arc<RootCertStore>,
+    skipped: BTreeSet<PathBuf>,
+    began: Moment,
+    ended: Moment,
+}
+
+impl Snapshot {
+    /// Reads the system's store, which blocks.
+    fn read() -> io::Result<Self> {
+        let began = clock::now();
+        let CertificateResult { certs, errors, .. } = rustls_native_certs::load_native_certs();
+        let mut roots = RootCertStore::empty();
+        let (_, mut invalid) = roots.add_parsable_certificates(certs);
+
+        let mut skipped = BTreeSet::new();
+        for error in errors {
+            match error.kind {
+                // The file is not at fault, and an untrusted server would end every wait.
+                ErrorKind::Io { inner, .. } if is_exhaustion(&inner) => return Err(inner),
+                ErrorKind::Io { path, .. } => drop(skipped.insert(path)),
+                _ => invalid += 1,
+            }
+        }
+
+        // The loader does not say where it has found invalid content.
+        if invalid > 0 {
+            skipped.extend(store_files().filter(|file| is_invalid(file)));
+        }
+
+        Ok(Self {
+            roots: Arc::new(roots),
+            skipped,
+            began,
+            ended: clock::now(),
+        })
+    }
+
+    /// Whether it will do for a connection that has `asked` for the authorities at that time.
+    fn serves(&self, asked: Moment, connect_timeout: Duration) -> bool {
+        let is_slow = self.ended.since(self.began) > connect_timeout / HANDSHAKES_PER_CONNECT;
+        asked < self.ended || is_slow && asked.since(self.ended) < SLOW_READ_LIFETIME
+    }
+}
+
+/// Whether the process or the host is out of descriptors or memory.
+fn is_exhaustion(error: &io::Error) -> bool {
+    #[cfg(unix)]
+    {
+        use rustix::io::Errno;
+        if let Some(Errno::MFILE | Errno::NFILE) = Errno::from_io_error(error) {
+            return true;
+        }
+    }
+    error.kind() == io::ErrorKind::OutOfMemory
+}
+
+fn is_invalid(file: &Path) -> bool {
+    let loaded = load_certs_from_paths(Some(file), None);
+    let (_, invalid) = RootCertStore::empty().add_parsable_certificates(loaded.certs);
+    invalid > 0 || !loaded.errors.is_empty()
+}
+
+/// The regular files that rustls-native-certs reads.
+fn store_files() -> impl Iterator<Item = PathBuf> {
+    let (bundle, folders) = store_locations();
+    let entries = folders.into_iter().flat_map(fs::read_dir).flatten();
+    let files = entries.flatten().map(|entry| entry.path()).chain(bundle);
+    files.filter(|file| file.is_file())
+}
+
+fn store_locations() -> (Option<PathBuf>, Vec<PathBuf>) {
+    let bundle = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let folders = env::var_os("SSL_CERT_DIR").unwrap_or_default();
+
+    // The stores of macOS and Windows are not files.
+    #[cfg(all(unix, not(target_os = "macos")))]
+    if bundle.is_none() && folders.is_empty() {
+        let defaults = openssl_probe::probe();
+        return (defaults.cert_file, defaults.cert_dir);
+    }
+    (bundle, env::split_paths(&folders).collect())
+}
+
+/// Where redis-rs has the cache, the glob import shadows the empty function.
 #[expect(clippy::allow_attributes, reason = "only one of the two lints fires")]
 #[allow(dead_code, unused_imports)]
-fn clear_cache() {
+fn clear_redis_cache() {
     fn invalidate_cert_bundle() {}
     {
         use redis::*;
         invalidate_cert_bundle();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_slow_read_serves_later_connections_and_not_for_long() {
+        let at = |millis: u64| Moment::from_nanos(millis * 1_000_000);
+        let serves = |ended, asked| {
+            let snapshot = Snapshot {
+                roots: Arc::new(RootCertStore::empty()),
+                skipped: BTreeSet::new(),
+                began: at(0),
+                ended: at(ended),
+            };
+            snapshot.serves(at(asked), Duration::from_secs(1))
+        };
+
+        assert!(serves(20, 10));
+        assert!(!serves(20, 21));
+        assert!(serves(600, 6_000));
+        assert!(!serves(600, 60_000));
     }
 }

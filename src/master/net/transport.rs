@@ -4,6 +4,7 @@ use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::io::tcp::socket2::SockRef;
 use redis::{Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisFuture, Value};
 use std::io;
+use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -108,21 +109,34 @@ pub(super) async fn probe_framing(info: &ConnectionInfo) -> Option<Framing> {
     }
 }
 
-/// Connects as redis-rs does, to all addresses at once. Also returns the host's name.
+/// Connects to any address of the host. Also returns the host's name.
 pub(super) async fn connect_tcp(info: &ConnectionInfo) -> io::Result<(TcpStream, &str)> {
+    connect_with(info, |socket, host| std::future::ready(Ok((socket, host)))).await
+}
+
+/// Connects as redis-rs does, to all addresses at once. The first to finish its `handshake` wins, since
+/// an address may accept connections although nothing serves them.
+pub(super) async fn connect_with<'a, T, F: Future<Output = io::Result<T>>>(
+    info: &'a ConnectionInfo,
+    handshake: impl Fn(TcpStream, &'a str) -> F,
+) -> io::Result<T> {
     let (ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. }) = info.addr()
     else {
         return Err(io::ErrorKind::Unsupported.into());
     };
 
-    let addresses = lookup_host((&**host, *port)).await?;
-    let attempts: Vec<_> = addresses
-        .map(|to| Box::pin(TcpStream::connect(to)))
-        .collect();
+    let handshake = &handshake;
+    let attempt =
+        |address| Box::pin(async move { handshake(open_socket(info, address).await?, host).await });
+    let attempts = Vec::from_iter(lookup_host((&**host, *port)).await?.map(attempt));
     if attempts.is_empty() {
         return Err(io::Error::other("the host has no address"));
     }
-    let (stream, _) = futures_util::future::select_ok(attempts).await?;
+    Ok(futures_util::future::select_ok(attempts).await?.0)
+}
+
+async fn open_socket(info: &ConnectionInfo, address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
 
     let socket = SockRef::from(&stream);
     let settings = info.tcp_settings();
@@ -132,5 +146,5 @@ pub(super) async fn connect_tcp(info: &ConnectionInfo) -> io::Result<(TcpStream,
     #[cfg(any(target_os = "android", target_os = "linux"))]
     socket.set_tcp_user_timeout(settings.user_timeout())?;
     stream.set_nodelay(settings.nodelay())?;
-    Ok((stream, host))
+    Ok(stream)
 }

@@ -2,8 +2,6 @@ use quorumlock::{Redlock, config::Tls};
 use std::{error::Error, fs::read, path::Path};
 
 pub(crate) async fn connect(urls: Vec<String>, pem: &Path) -> Result<Redlock, Box<dyn Error>> {
-    // Fails only if a provider is installed already.
-    drop(rustls::crypto::ring::default_provider().install_default());
     let tls = Tls::default()
         .authorities(read(pem.join("ca.pem"))?)
         .identity(read(pem.join("cert.pem"))?, read(pem.join("key.pem"))?);
