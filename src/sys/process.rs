@@ -1,14 +1,22 @@
 //! The process ID, which every acquisition and release checks for a fork
 //! (rule R30 in `docs/guarantees.md`).
 
-use std::sync::LazyLock;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// As [`std::process::id`], but without a system call until the process forks.
+///
+/// No caller waits for the first one. In a child that was forked meanwhile, that would never finish.
 pub(crate) fn id() -> u32 {
-    static FIRST: LazyLock<(forkguard::Guard, u32)> =
-        LazyLock::new(|| (forkguard::Guard::default(), std::process::id()));
-    match FIRST.0.clone().detected_fork() {
-        true => std::process::id(),
-        false => FIRST.1,
+    static IS_CLAIMED: AtomicBool = AtomicBool::new(false);
+    static FIRST: OnceLock<(forkguard::Guard, u32)> = OnceLock::new();
+
+    if let Some((guard, id)) = FIRST.get() {
+        if !guard.clone().detected_fork() {
+            return *id;
+        }
+    } else if !IS_CLAIMED.swap(true, Ordering::Relaxed) {
+        FIRST.get_or_init(|| (forkguard::Guard::default(), std::process::id()));
     }
+    std::process::id()
 }

@@ -12,7 +12,6 @@ use crate::request::Request;
 use crate::settings::Settings;
 use crate::status;
 use futures_util::future::{BoxFuture, Either, FutureExt, Shared};
-use pyo3::intern;
 use pyo3::prelude::*;
 use quorumlock::any::{self, Locks};
 use quorumlock::{
@@ -51,7 +50,7 @@ impl Client {
     fn acquire(&self, py: Python<'_>, request: &Bound<'_, PyAny>) -> PyResult<Acquisition> {
         // Finding the caller can take a walk up the stack, and Redis has no use for it.
         let caller = match self.settings.is_postgres() {
-            true => Some(request.getattr(intern!(py, "caller"))?.extract()?),
+            true => Some(request.getattr("caller")?.extract()?),
             false => None,
         };
 

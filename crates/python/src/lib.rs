@@ -7,7 +7,7 @@
 //! 2. No call runs Python code either: arguments, results and errors are built-in types. Python code
 //!    can give up the GIL, and at exit that ends a daemon thread by unwinding through our frames.
 //! 3. No call waits for a server, and only `Notifier::wait` releases the GIL. A mutex that only Python
-//!    threads take is therefore never locked during a fork.
+//!    threads take is therefore never locked during a fork. `initialize` keeps this true of PyO3.
 
 mod acquisition;
 mod clearance;
@@ -18,6 +18,7 @@ mod error;
 mod guard;
 mod hints;
 mod holder;
+mod initialize;
 mod notifier;
 mod operation;
 mod process;
@@ -34,6 +35,7 @@ mod _native {
         client::Client,
         guard::{Guard, Tether},
         holder::Observer,
+        initialize::initialize,
         notifier::Notifier,
         operation::Operation,
         process::begin_exit,

@@ -7,7 +7,7 @@ use quorumlock::{Fault, Fence, KeyState, Verdict};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-#[derive(IntoPyObject)]
+#[derive(Default, IntoPyObject)]
 pub(crate) struct Status {
     state: &'static str,
     holder: Option<Holder>,

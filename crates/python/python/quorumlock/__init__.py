@@ -11,7 +11,7 @@ before you read what decides a write, and with every write.
 See also the modules `barriers` (PostgreSQL), `compat` (redis-py's interface) and `testing`.
 """
 
-from . import _native
+from . import _initialize, _native
 from ._client import Redlock, Stats
 from ._decorator import current
 from ._election import Election, Observer
@@ -33,6 +33,8 @@ from ._held import Held
 from ._lock import Lock
 from ._request import LockOptions
 from ._status import Status
+
+_initialize.initialize()
 
 __version__ = _native.VERSION
 
