@@ -52,6 +52,14 @@ pub(crate) fn show(duration: Duration) -> String {
     }
 }
 
+/// Like [`show`], but with hours and minutes for a long duration: `96h00m`.
+pub(crate) fn show_briefly(duration: Duration) -> String {
+    match duration.as_secs() / 60 {
+        0..60 => show(duration),
+        minutes => format!("{}h{:02}m", minutes / 60, minutes % 60),
+    }
+}
+
 /// Like [`show`], with sub-millisecond precision: `0.31ms`, `4.2ms`, `31ms`.
 pub(crate) fn show_finely(duration: Duration) -> String {
     let us = duration.as_micros();

@@ -14,12 +14,24 @@ pub(super) struct Advice {
     pub(super) median: Duration,
     /// Maximum time to reach a quorum.
     pub(super) worst: Duration,
-    /// The slowest answer of any master.
+    /// The slowest successful answer of any master.
     pub(super) slowest: Duration,
+    /// The write that took longest, which may be one that timed out.
+    pub(super) longest_write: Write,
+    /// The longest time for which a master was sampled.
+    pub(super) sampled_for: Duration,
     /// Recommended per-master timeout.
     pub(super) timeout: Duration,
     /// The shortest TTL in which an extension can fail and be tried again.
     pub(super) min_ttl: Duration,
+}
+
+/// One timed write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Write {
+    pub(super) master: usize,
+    pub(super) took: Duration,
+    pub(super) has_failed: bool,
 }
 
 /// The recommended timeout as a multiple of the slowest reply.
@@ -56,9 +68,26 @@ pub(super) fn advise(deployment: &Deployment) -> Option<Advice> {
         median: times[times.len() / 2],
         worst: *times.last()?,
         slowest,
+        longest_write: longest_write(deployment)?,
+        sampled_for: deployment
+            .reached()
+            .map(|(_, server)| server.sampled_for)
+            .max()?,
         timeout,
         min_ttl: timeout.saturating_mul(TIMEOUTS_IN_A_TTL),
     })
+}
+
+fn longest_write(deployment: &Deployment) -> Option<Write> {
+    let of_each_master = deployment.reached().filter_map(|(master, server)| {
+        let took = *server.latencies.iter().chain(&server.failed_write).max()?;
+        Some(Write {
+            master,
+            took,
+            has_failed: server.failed_write == Some(took),
+        })
+    });
+    of_each_master.max_by_key(|write| write.took)
 }
 
 /// Rounds up to a multiple of 10 ms.

@@ -236,6 +236,8 @@ async fn examine(
         confirmations: None,
         chained: chained(entry, info.as_ref().ok(), reply_timeout).await,
         latencies: Vec::new(),
+        failed_write: None,
+        sampled_for: Duration::ZERO,
         permissions: permissions::try_all(
             entry,
             conn,
@@ -494,11 +496,15 @@ async fn measure(
                 Some(Ok(count)) if count >= needed
             ),
         };
+
+        let ended = Instant::now();
+        server.sampled_for = ended.since(began);
         if !written {
+            server.failed_write = Some(ended.since(sent));
             break;
         }
-        server.latencies.push(Instant::now().since(sent));
-        if Instant::now().since(began) > SAMPLING_LIMIT {
+        server.latencies.push(ended.since(sent));
+        if server.sampled_for > SAMPLING_LIMIT {
             break;
         }
         tokio::time::sleep(PAUSE).await;

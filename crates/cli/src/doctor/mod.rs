@@ -8,6 +8,7 @@ mod client;
 mod collect;
 mod findings;
 mod guarantee;
+mod pause;
 mod peers;
 mod permissions;
 mod readings;

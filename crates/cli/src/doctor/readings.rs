@@ -206,6 +206,10 @@ pub(super) struct Server {
     pub(super) chained: Vec<(String, QueryResult<usize>)>,
     /// Latencies of consecutive writes, with their confirmation if the URL asks for one.
     pub(super) latencies: Vec<Duration>,
+    /// How long the write after those took to fail, if one did.
+    pub(super) failed_write: Option<Duration>,
+    /// The time from the first of these writes to the end of the last.
+    pub(super) sampled_for: Duration,
     pub(super) permissions: Vec<Permission>,
     pub(super) stalls: QueryResult<Vec<Stall>>,
     pub(super) unexpiring: QueryResult<UnexpiringKeys>,

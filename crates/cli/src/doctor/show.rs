@@ -4,8 +4,9 @@ use clap::builder::styling::AnsiColor;
 use serde_json::{Value, json};
 
 use super::advice::Advice;
-use super::findings::{Finding, Level};
+use super::findings::{Finding, Level, named};
 use super::guarantee::Guarantee;
+use super::pause;
 use super::readings::Deployment;
 use crate::durations::{show, show_finely};
 use crate::layout;
@@ -35,7 +36,11 @@ pub(super) fn text(
     parts.extend((!good.is_empty()).then(|| good.join("\n")));
     let head = "Guarantee: ";
     parts.push(layout::hang(head, head.len(), &guarantee.text, width));
-    parts.extend(advice.map(|advice| estimates(advice, width)));
+    parts.extend(advice.map(|advice| estimates(deployment, advice, width)));
+    let head = "Pause: ";
+    parts.extend(
+        pause::describe(deployment).map(|text| layout::hang(head, head.len(), &text, width)),
+    );
     parts.join("\n\n")
 }
 
@@ -96,7 +101,13 @@ fn paragraph(finding: &Finding, width: usize) -> String {
     text
 }
 
-fn estimates(advice: &Advice, width: usize) -> String {
+fn estimates(deployment: &Deployment, advice: &Advice, width: usize) -> String {
+    let write = advice.longest_write;
+    let outcome = if write.has_failed {
+        ", where it failed"
+    } else {
+        ""
+    };
     let rows = [
         (
             "acquire latency",
@@ -118,6 +129,21 @@ fn estimates(advice: &Advice, width: usize) -> String {
             format!(
                 "{}, so that a failed extension can be retried",
                 show(advice.min_ttl)
+            ),
+        ),
+        (
+            "slowest write",
+            format!(
+                "{}, on {}{outcome}",
+                show_finely(write.took),
+                named(deployment, &[write.master])
+            ),
+        ),
+        (
+            "sampled for",
+            format!(
+                "only {}, which can miss packet loss and occasional stalls; watch the clients' metrics for those",
+                show(advice.sampled_for)
             ),
         ),
     ];

@@ -7,8 +7,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use quorumlock::{Diagnosis, Fault, FaultKind, Membership, Restarts};
 
 use crate::doctor::findings::{Finding, group_equal, named, on, unreported};
+use crate::doctor::pause::with_way_out;
 use crate::doctor::readings::{Deployment, Info};
-use crate::durations::show;
+use crate::durations::{show, show_briefly};
 use crate::sanitize::redact;
 use crate::{clock, dates};
 
@@ -58,7 +59,7 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
         let what = format!("No votes from {}: {cause}.", named(deployment, &indices));
         findings.push(Finding::danger("restarts", &indices, what).with_advice(
             "Without a valid marker and a common maximum TTL, clients cannot determine a safe quarantine period.",
-            "Use the same --max-ttl (QUORUMLOCK_MAX_TTL) on all clients, and correct the masters with `quorumlock masters set-max-ttl`. If another program wrote quorumlock:member, delete that key.",
+            &with_way_out(deployment, "Use the same --max-ttl (QUORUMLOCK_MAX_TTL) on all clients, and correct the masters with `quorumlock masters set-max-ttl`. If another program wrote quorumlock:member, delete that key."),
         ));
     }
     findings.extend(waiting(deployment));
@@ -102,7 +103,7 @@ fn waiting(deployment: &Deployment) -> Vec<Finding> {
             .max();
         let (who, longest) = (
             named(deployment, &indices),
-            show(longest.unwrap_or_default()),
+            show_briefly(longest.unwrap_or_default()),
         );
         let (what, why) = match cause.is_empty() {
             false => (
@@ -136,7 +137,7 @@ fn remedy_for_waiting(deployment: &Deployment, has_quorum: bool) -> String {
     if !has_quorum && deployment.masters.iter().all(|it| it.location.is_local()) {
         fix.push_str(" For development only, --restarts off skips the quarantine; locks and fencing tokens can then repeat.");
     }
-    fix
+    with_way_out(deployment, &fix)
 }
 
 pub(super) fn unwatched(deployment: &Deployment) -> Vec<Finding> {

@@ -11,11 +11,11 @@ use super::run_all;
 use crate::clock::Instant;
 use crate::direct::{QueryError, timeout_error};
 use crate::doctor::findings::{Finding, Level};
-use crate::doctor::guarantee;
 use crate::doctor::readings::{
     ClockReading, Deployment, Fsync, Info, Location, Master, Permission, Purpose, Server, Stall,
     UnexpiringKeys,
 };
+use crate::doctor::{advice, guarantee};
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 
@@ -63,6 +63,8 @@ fn master(index: usize) -> Master {
         confirmations: None,
         chained: Vec::new(),
         latencies: vec![Duration::from_micros(300); 20],
+        failed_write: None,
+        sampled_for: Duration::from_millis(300),
         permissions: Vec::new(),
         stalls: Ok(Vec::new()),
         unexpiring: Ok(UnexpiringKeys {
@@ -595,4 +597,24 @@ fn the_guarantee_needs_evidence() {
         "unknown",
         "checked",
     );
+}
+
+#[test]
+fn the_longest_write_is_attributed_even_if_it_timed_out() {
+    let longest = |deployment: &Deployment| {
+        let write = advice::advise(deployment).unwrap().longest_write;
+        (write.master, write.has_failed)
+    };
+    let mut deployment = healthy(5);
+    deployment.masters[0].server = Err(QueryError {
+        kind: FaultKind::Unreachable,
+        text: String::new(),
+    });
+    server(&mut deployment, 2).latencies[7] = Duration::from_millis(200);
+    // A prompt refusal is not slow.
+    server(&mut deployment, 3).failed_write = Some(Duration::from_millis(1));
+    assert_eq!(longest(&deployment), (2, false));
+
+    server(&mut deployment, 3).failed_write = Some(Duration::from_secs(1));
+    assert_eq!(longest(&deployment), (3, true));
 }

@@ -203,7 +203,7 @@ pub(super) fn limits(deployment: &Deployment) -> Vec<Finding> {
         );
         findings.push(Finding::warning("limits", &all, what).with_advice(
             "A failed extension cannot be retried in time.",
-            "Raise --max-ttl on all clients.",
+            "Raise --max-ttl on all clients. After each restart, a master then grants no lock for that long.",
         ));
     }
     findings

@@ -4,3 +4,4 @@ mod bench;
 pub(crate) mod doctor;
 mod page;
 mod status;
+mod summary;
