@@ -216,7 +216,7 @@ impl Builder {
     /// It also caps the default TTL. Long work needs no long TTL, because the watchdog extends the
     /// lock; a long TTL only keeps the resource locked longer after a crash.
     ///
-    /// A restarted master is quarantined for this long, so all clients of a deployment must use the
+    /// A restarted master grants no lock for this long, so all clients of a deployment must use the
     /// same value. New masters record it when the first handle connects, and another value is then a
     /// configuration error until [`Redlock::set_max_ttl`] has changed the record.
     pub fn max_ttl(mut self, ttl: Duration) -> Self {

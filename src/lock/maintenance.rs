@@ -214,6 +214,9 @@ impl Redlock {
 
     /// Records `ttl` as the maximum TTL on all masters, without affecting locks or quarantines.
     ///
+    /// After each restart, a master then grants no lock for `ttl`. Long work needs no long TTL,
+    /// because the watchdog extends the lock.
+    ///
     /// 1. Give every client the new value as its [`next_max_ttl`](crate::Builder::next_max_ttl).
     /// 2. Wait for the old maximum TTL, then call this until it succeeds.
     /// 3. Give every client the new value alone.

@@ -168,9 +168,10 @@ impl fmt::Display for BadInput {
             ),
             Self::TtlTooLong { ttl, longest } => write!(
                 f,
-                "a TTL of {ttl:?} exceeds the maximum TTL of {longest:?} (hint: the watchdog extends \
-                 the lock, so a short TTL suits long jobs too; the masters record the limit when a \
-                 client first connects, so raise it as `Redlock::set_max_ttl` describes)"
+                "a TTL of {ttl:?} exceeds the maximum TTL of {longest:?} (hint: omit the TTL, since \
+                 the watchdog extends the lock; to bound the work, set `max_hold`, and for a long \
+                 cooldown, use a `Period`. `Redlock::set_max_ttl` can raise the maximum, but after \
+                 each restart a master then grants no lock for that long)"
             ),
             Self::ValidityOutOfReach { least, most } => write!(
                 f,

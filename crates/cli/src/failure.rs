@@ -6,7 +6,7 @@ use quorumlock::quorum::MAX_TTL;
 use quorumlock::{Answer, BadInput, Error, ErrorKind, MasterAnswer};
 use serde_json::{Value, json};
 
-use crate::durations::show;
+use crate::durations::{show, show_briefly};
 use crate::exit::Exit;
 use crate::sanitize::redact;
 
@@ -150,10 +150,12 @@ fn message(error: &Error) -> String {
         .and_then(|source| source.downcast_ref::<BadInput>());
     match input {
         Some(BadInput::TtlTooLong { ttl, longest }) if *longest < MAX_TTL => format!(
-            "bad input: a TTL of {} exceeds the maximum TTL of {} (hint: `run` extends the lock, so a short TTL \
-             suits long jobs too; --max-ttl or QUORUMLOCK_MAX_TTL sets the limit, which must match on all clients)",
+            "bad input: a TTL of {} exceeds the maximum TTL of {} (hint: use `run` without --ttl, since it \
+             extends the lock; to bound the work, add --max-hold, and for a long cooldown, --once-per. A higher \
+             --max-ttl must match on all clients, and after each restart a master then grants no lock for {})",
             show(*ttl),
-            show(*longest)
+            show(*longest),
+            show_briefly(*ttl)
         ),
         _ => error.to_string(),
     }

@@ -366,7 +366,9 @@ You vouch that these masters have lost no lock that may still be held. That is
 true of servers that were never used, and not of one that has just restarted or
 failed over. Running clients notice within a second. The masters record
 --max-ttl. If they have another, a value that you state replaces it, with a
-warning; if you state none, nothing is admitted.
+warning; if you state none, nothing is admitted. So --max-ttl 60s ends the
+quarantine of a maximum that was far too long. That is safe only after all
+clients, and all work under their locks, have stopped.
 
 A replicated group that is the only master needs this once: when it is new, or
 when all its clients have had ?replicas= added to the URL. There you also vouch
@@ -415,6 +417,9 @@ Change the maximum TTL that the masters record, while clients keep running.
   1. Give every client --max-ttl OLD --next-max-ttl NEW.
   2. Wait for OLD, then run this with the same options until it exits with 0.
   3. Give every client --max-ttl NEW alone.
+
+After each restart, a master grants no lock for NEW. Long work needs no long
+TTL, because `run` and the libraries extend their locks.
 
 It changes only masters that record one of those two values. To correct a master
 that records a wrong one, give that as OLD.

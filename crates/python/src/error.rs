@@ -1,10 +1,9 @@
 //! Describes the library's errors for `quorumlock._errors`, which creates the exceptions.
 
-use crate::hints::with_arguments;
+use crate::hints::{for_long_ttl, with_arguments};
 use crate::holder::Holder;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use quorumlock::quorum::MAX_TTL;
 use quorumlock::{Answer, BadInput, Error, ErrorKind, Status};
 use std::error::Error as _;
 
@@ -100,16 +99,10 @@ impl From<Failure> for PyErr {
 /// The library's message, with advice for Python where that names a Rust method.
 fn message(error: &Error) -> String {
     match error.source().and_then(|source| source.downcast_ref()) {
-        Some(BadInput::TtlTooLong { ttl, longest }) if *ttl <= MAX_TTL => {
-            let new = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
-            format!(
-                "bad input: a TTL of {ttl:?} exceeds the maximum TTL of {longest:?} (hint: the watchdog \
-                 extends the lock, so a short TTL suits long jobs too. Or pass max_ttl={new} to every \
-                 client's Redlock. If the masters have been used, first stop their clients, wait \
-                 {longest:?}, and run `quorumlock masters set-max-ttl {new}s --max-ttl {longest:?} \
-                 --next-max-ttl {new}s`)"
-            )
-        }
+        Some(BadInput::TtlTooLong { ttl, longest }) => format!(
+            "bad input: a TTL of {ttl:?} exceeds the maximum TTL of {longest:?}\n  hint: {}",
+            for_long_ttl(*ttl, *longest).join("\n  hint: ")
+        ),
         _ => with_arguments(error),
     }
 }

@@ -43,3 +43,18 @@ def test_advice_works_on_masters_that_were_used(command):
         arguments = re.search(r"`quorumlock (.*?)`", str(raised.value))[1].split()
         subprocess.run([command, *arguments, "--masters", master.url], check=True)
         follow_advice(master.url, raised.value)
+
+
+@pytest.mark.parametrize(
+    ("ttl", "pause", "meant"),
+    [(300, "300 seconds", []), (96 * 3600, "96 hours", []), (30_000, "8 hours", ["30"])],
+)
+def test_first_advice_is_to_drop_the_ttl_and_a_higher_maximum_has_a_price(
+    redlock, ttl, pause, meant
+):
+    with pytest.raises(quorumlock.InvalidArgument) as raised:
+        redlock.lock("k", ttl=ttl).acquire()
+    first, *_, last = re.findall(r"hint: (.*)", str(raised.value))
+    assert first.startswith("omit ttl") and "max_hold" in first
+    assert f"no lock for {pause}" in last.partition("max_ttl=")[0]
+    assert re.findall(r"milliseconds, write (.*)", str(raised.value)) == meant

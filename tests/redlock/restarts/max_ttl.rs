@@ -163,6 +163,11 @@ async fn ttl_can_be_checked_before_the_maximum_is_recorded() {
     let error = connected.lock("a").ttl(long).acquire().await.unwrap_err();
     assert_eq!(error.to_string(), refused);
     assert!(refused.contains("`Redlock::set_max_ttl`"), "{refused}");
+    assert!(refused.contains("(hint: omit the TTL"), "{refused}");
+    assert!(
+        refused.contains("grants no lock for that long"),
+        "{refused}"
+    );
     connected.set_max_ttl(long).await.unwrap();
     let redlock = raised.connect().await.unwrap();
     drop(redlock.lock("a").ttl(long).try_acquire().await.unwrap());

@@ -66,7 +66,7 @@ pub(crate) struct Globals {
     /// Key prefix for all resources [variable: QUORUMLOCK_PREFIX]
     #[arg(long, global = true, value_name = "TEXT")]
     pub(crate) prefix: Option<OsString>,
-    /// Maximum TTL that any client of these masters uses (default: 60s) [variable:
+    /// Maximum TTL of all clients, and the pause after a restart (default: 60s) [variable:
     /// QUORUMLOCK_MAX_TTL]
     #[arg(long, global = true, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) max_ttl: Option<Duration>,

@@ -198,8 +198,9 @@ fn ttl_above_maximum() {
         &Fleet::start(1),
         "acquire k --ttl 5m",
         2,
-        "bad input: a TTL of 5m00s exceeds the maximum TTL of 1m00s (hint: `run` extends the lock, so a short TTL \
-         suits long jobs too; --max-ttl or QUORUMLOCK_MAX_TTL sets the limit, which must match on all clients)",
+        "bad input: a TTL of 5m00s exceeds the maximum TTL of 1m00s (hint: use `run` without --ttl, since it \
+         extends the lock; to bound the work, add --max-hold, and for a long cooldown, --once-per. A higher \
+         --max-ttl must match on all clients, and after each restart a master then grants no lock for 5m00s)",
     );
 }
 
