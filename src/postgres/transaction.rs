@@ -21,6 +21,8 @@ use tokio_postgres::error::{DbError, Severity, SqlState};
 /// The isolation level must be READ COMMITTED, the default. At stricter levels the transaction
 /// would not see the previous holder's writes.
 ///
+/// The transaction must be on the primary. That is not checked, and a standby's locks are local to it.
+///
 /// # Examples
 /// ```no_run
 /// # async fn example(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {

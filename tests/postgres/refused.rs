@@ -28,6 +28,8 @@ async fn a_pooler_that_splits_sessions_is_refused() {
         let error = refused(&pooler.url()).await;
         assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
         assert_eq!(fault(&error), FaultKind::Pooled, "{error}");
+        let remedy = "behind a connection pooler (give the locks a direct URL";
+        assert!(error.to_string().contains(remedy), "{error}");
         let reason = "session mode cannot be told from transaction mode";
         assert!(error.to_string().contains(reason), "{error}");
     }

@@ -4,7 +4,7 @@
 //! probe can prove that mode but never rule it out, since a pooler may pick the right backends by chance.
 
 use crate::master::{Fault, FaultKind};
-use crate::postgres::fault::{from_postgres, with_timeout};
+use crate::postgres::fault::{POOLER_REMEDY, from_postgres, with_timeout};
 use crate::postgres::key::LockId;
 use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
 use crate::sys::random;
@@ -75,8 +75,8 @@ async fn call(session: &Session, function: &str) -> Result<bool, Fault> {
 
 fn transaction_mode(evidence: &str) -> Verdict {
     let detail = format!(
-        "{evidence}, so it shares server sessions among clients, and two of them could hold one \
-         lock; connect to the server directly"
+        "{POOLER_REMEDY}. It shares server sessions among clients, and two of them could hold one \
+         lock: {evidence}"
     );
     Verdict::TransactionMode(Fault::with_detail(FaultKind::Pooled, detail))
 }
