@@ -52,8 +52,8 @@ class Redlock:
         masters_file: A file of URLs, which is read again for new passwords.
         prefix: Prepended to each resource name; empty by default. A Cluster needs one with a hash
             tag, such as `{locks}:`.
-        max_ttl: The longest TTL, and a restarted master's quarantine; 60 s by default. All clients
-            of the same masters must agree on it.
+        max_ttl: The longest TTL; 60 s by default. A restarted master grants no lock for that long.
+            All clients of the same masters must agree on it.
         next_max_ttl: The new value while `max_ttl` is being changed.
         restarts: How restarted masters are detected.
         timeout: How long to wait for a reply; by default a tenth of the TTL, at most 1 s.
@@ -116,7 +116,8 @@ class Redlock:
             fenced: Requests a fencing token, `Held.fence`.
             max_hold: Stops extending after this time, so that hung work loses the lock.
             min_validity: Rejects an acquisition that leaves no more than this.
-            watchdog: `False` turns automatic extension off.
+            watchdog: `False` turns automatic extension off. A lock from `acquire` that is never
+                released then expires after its TTL, as a cooldown.
             on_loss: Called with the `LockLost` error, once, on a thread of its own.
             shared: Requests a read lock, which conflicts only with exclusive locks.
             permits: Requests one of this many permits of a semaphore; see `Held.slot`.

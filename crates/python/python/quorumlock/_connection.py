@@ -5,7 +5,7 @@ import weakref
 from datetime import timedelta
 from typing import TypeVar
 
-from . import _clock, _monitor, _native
+from . import _clock, _hints, _monitor, _native
 from ._errors import Closed, Unavailable
 from ._request import Request
 from ._settings import Settings
@@ -65,10 +65,10 @@ class Connection:
         """Waits for an acquisition, which is logged if it takes long."""
         monitor = _monitor.monitor()
         try:
-            monitor.begin_wait(acquisition, request, self.health)
+            monitor.begin_wait(acquisition, request, self.health, _hints.running_task())
             return self.wait(acquisition.operation)
         except Unavailable as refusal:
-            request.with_hint(refusal)
+            monitor.with_hints(refusal, monitor.waits[acquisition])
             raise
         finally:
             monitor.waits.pop(acquisition, None)
@@ -79,7 +79,7 @@ class Connection:
             monitor.begin_wait(acquisition, request, self.health)
             return await wait_async(acquisition.operation)
         except Unavailable as refusal:
-            request.with_hint(refusal)
+            monitor.with_hints(refusal, monitor.waits[acquisition])
             raise
         finally:
             monitor.waits.pop(acquisition, None)

@@ -14,6 +14,7 @@ from ._decorator import call_under, decorate
 from ._errors import InvalidArgument
 from ._held import Fence, Held
 from ._monitor import Watch, log
+from ._names import warn_if_template
 from ._native import Guard
 from ._nesting import Nest, NestedHeld, Scope
 from ._request import Request
@@ -49,6 +50,8 @@ class Lock(Generic[Fence]):
     def acquire(self) -> Held[Fence]:
         """Waits for the lock, which is extended until `Held.release` or the end of the process.
 
+        So release it in `finally`, or pass `watchdog=False` to let it expire.
+
         A loss interrupts nothing, so call `Held.check` before each step.
 
         Raises `Unavailable` when the wait ends without it.
@@ -57,7 +60,7 @@ class Lock(Generic[Fence]):
         warn_if_in_dependency(self._request)
         acquisition = self._connection.client.acquire(self._request)
         try:
-            return self._held(self._connection.finish(acquisition, self._request), in_block=False)
+            return self._held(self._connection.finish(acquisition, self._request))
         except BaseException:
             acquisition.abandon()
             raise
@@ -68,7 +71,7 @@ class Lock(Generic[Fence]):
         acquisition = self._connection.client.acquire(self._request)
         try:
             guard = await self._connection.finish_async(acquisition, self._request)
-            return self._held(guard, in_block=False)
+            return self._held(guard)
         except BaseException:
             acquisition.abandon()
             raise
@@ -122,7 +125,10 @@ class Lock(Generic[Fence]):
         return await asyncio.shield(asyncio.wrap_future(running))
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
-        return decorate(function, lambda *args, **kwargs: self)
+        decorated = decorate(function, lambda *args, **kwargs: self)
+        for resource in self._request.resources:
+            warn_if_template(resource, function)
+        return decorated
 
     def __enter__(self) -> Held[Fence]:
         statement, scope = self._begin(), self._scope()
@@ -213,15 +219,20 @@ class Lock(Generic[Fence]):
     def _block(self, guard: Guard) -> Block:
         """Returns the first block of a new lock."""
         if not self._request.reentrant:
-            return Block(self._held(guard, in_block=True))
+            return Block(Held(self._watch(guard), in_block=True))
 
         nest = Nest(self._watch(guard), self._connection.active_settings)
         held: NestedHeld[Fence] = NestedHeld(nest, self._request)
         held._join(guard.tether())
         return Block(held)
 
-    def _held(self, guard: Guard, *, in_block: bool) -> Held[Fence]:
-        return Held(self._watch(guard), in_block=in_block)
+    def _held(self, guard: Guard) -> Held[Fence]:
+        """Returns a lock that the caller has to release."""
+        watch = self._watch(guard)
+        if self._request.watchdog:
+            # A new lock's validity is about its TTL, whichever setting or server has capped that.
+            watch.grace = guard.remaining()
+        return Held(watch, in_block=False)
 
     def _watch(self, guard: Guard) -> Watch:
         for notice in guard.take_notices():

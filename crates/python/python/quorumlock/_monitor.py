@@ -1,4 +1,4 @@
-"""Logs losses, long waits and failing masters, from one Python thread per process.
+"""Logs losses, long waits, forgotten locks and failing masters, from one Python thread per process.
 
 The thread only observes. Locks are extended by a native thread, whatever a log handler does.
 """
@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Self
 
-from . import _clock, _threads
+from . import _clock, _hints, _threads
 from ._errors import Error, LockLost, NoQuorum, from_native
 from ._native import Acquisition, Client, Guard, Notifier, Operation
 from ._request import Request
@@ -65,6 +65,8 @@ class Wait:
     request: Request
     health: Health | None
     began: float
+    # The task in which the wait is synchronous, and so blocks the event loop.
+    blocked: _hints.TaskRef | None = None
     logged_after: float = 0.0
 
 
@@ -91,8 +93,14 @@ class Polling:
 class Watch:
     """Reports the loss of one held lock, once, and keeps the lock until it ends."""
 
+    # For how many seconds the lock may outlive its `Held` unreported; `None` means for ever.
+    grace: float | None = None
+    _is_collected = False
+    _collected_since: float | None = None
+
     def __init__(self, guard: Guard, request: Request, health: Health) -> None:
         self.guard, self.request, self.health = guard, request, health
+        self.task = _hints.running_task()
         # One entry for each block that is inside the lock.
         self.on_loss = [request.on_loss]
         self._monitor = monitor()
@@ -129,6 +137,24 @@ class Watch:
                 self._monitor.call(functools.partial(callback, loss))
         log.warning("%s", loss)
 
+    def report_if_forgotten(self, now: float) -> None:
+        if self.grace is None or not self._is_collected:
+            return
+        self._collected_since = self._collected_since or now
+        if now - self._collected_since < self.grace:
+            return
+        self.grace = None
+
+        # A script may drop its `Held` on purpose. Without a handler, Python would print the
+        # warning on standard error, which cron mails.
+        if self.guard.is_held() and log.hasHandlers():
+            log.warning(
+                "the lock on %s is still being extended, but its Held was dropped without"
+                " release(); use `with`, or release in `finally`. To hold it until the process"
+                " ends, keep the Held; to let it expire, pass watchdog=False",
+                self.request,
+            )
+
     def _handle_end(self, _: object, error: Error | None) -> None:
         self.stop()
         if isinstance(error, LockLost):
@@ -137,6 +163,7 @@ class Watch:
     def _handle_collected(self, _: object) -> None:
         if not self.guard.is_held():
             return
+        self._is_collected = True
         outcome = "it is released" if self._in_block else "it stays locked"
         message = f"the lock on {self.request} was garbage-collected while held; {outcome}"
         warnings.warn(message, ResourceWarning, stacklevel=2)
@@ -157,10 +184,22 @@ class Monitor(Dispatcher):
         self._exiting = False
 
     def begin_wait(
-        self, acquisition: Acquisition[object], request: Request, health: Health
+        self,
+        acquisition: Acquisition[object],
+        request: Request,
+        health: Health,
+        blocked: _hints.TaskRef | None = None,
     ) -> None:
-        self.waits[acquisition] = Wait(acquisition, request, health, _clock.monotonic())
+        self.waits[acquisition] = Wait(acquisition, request, health, _clock.monotonic(), blocked)
         self._used[health] = request.first
+
+    def with_hints(self, refusal: Error, wait: Wait) -> Error:
+        """Adds the remedies to the error of a caller that may be waiting for itself."""
+        if refusal._is_own_lock:
+            holds = [watch for watch in self.watches.copy() if watch.health is wait.health]
+            for hint in _hints.for_own_lock(wait.request, wait.blocked, holds):
+                refusal.args = (f"{refusal}\n  hint: {hint}",)
+        return refusal
 
     def when_ready(
         self, operation: Operation[Any], handle: Callable[[Any, Error | None], None]
@@ -228,6 +267,7 @@ class Monitor(Dispatcher):
             queues.setdefault((wait.health, wait.request.names), []).append(wait)
         for watch in self.watches.copy():
             used[watch.health] = watch.request.first
+            watch.report_if_forgotten(now)
         for health, resource in used.copy().items():
             health.probe(self, resource, now)
         for queue in queues.values():
@@ -246,6 +286,9 @@ def _log_long_wait(queue: list[Wait], now: float) -> None:
         return
     for wait in queue:
         wait.logged_after = waited
+
+    # A wait that blocks its event loop also stops those ahead of it, so it gets the advice.
+    advised = next((wait for wait in queue if wait.blocked), queue[0])
     log.log(
         # A candidate waits for as long as there is a leader.
         logging.INFO if queue[0].request.campaign else logging.WARNING,
@@ -253,7 +296,7 @@ def _log_long_wait(queue: list[Wait], now: float) -> None:
         queue[0].request,
         waited,
         f" ({len(queue)} waiters in this process)" if len(queue) > 1 else "",
-        f": {queue[0].request.with_hint(refusal)}" if refusal else "",
+        f": {monitor().with_hints(refusal, advised)}" if refusal else "",
     )
 
 

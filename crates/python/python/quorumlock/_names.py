@@ -1,4 +1,7 @@
-"""Fills in the template of a resource name, and refuses text that differs between processes."""
+"""Templates of resource names: fills them in, and warns of one that is used as a plain name.
+
+A value whose text differs between processes is refused.
+"""
 
 import gc
 import inspect
@@ -10,9 +13,15 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from ._errors import InvalidArgument
+from ._monitor import log
 
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")
 _MAX_PARTS = 10_000
+# A replacement field, with the name of its argument.
+_FIELD = re.compile(r"\{(\w+)(?:[.\[!:][^{}]*)?\}")
+
+# The code and parameter of each warning so far. A view may decorate anew for every request.
+_warned: set[tuple[object, str]] = set()
 
 
 class _NameFormatter(string.Formatter):
@@ -69,3 +78,28 @@ def formatter(template: str, function: Callable[..., object]) -> Callable[..., s
         return _NameFormatter().vformat(template, (), call.arguments)
 
     return fill
+
+
+def warn_if_template(resource: bytes, function: Callable[..., object]) -> None:
+    """Warns if a name that is locked as it is has one of the function's parameters in braces.
+
+    Other braces are no sign of a mistake: a Cluster's hash tags have them too.
+    """
+    name = resource.decode(errors="replace")
+    if not (fields := _FIELD.findall(name)):
+        return
+    try:
+        parameters = inspect.signature(function).parameters
+    except (NameError, TypeError, ValueError):  # An unresolved annotation, or a built-in.
+        return
+
+    field = next((field for field in fields if field in parameters), None)
+    code = getattr(inspect.unwrap(function), "__code__", type(function))
+    if field and (code, field) not in _warned:
+        _warned.add((code, field))
+        log.warning(
+            "lock(%.200r) locks that literal name in every call; to fill in the parameter %r,"
+            " decorate with `locked` instead",
+            name,
+            field,
+        )

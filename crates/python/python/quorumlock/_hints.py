@@ -1,0 +1,62 @@
+"""Chooses the advice for a request that is refused because its own client holds the lock."""
+
+import asyncio
+import weakref
+from collections.abc import Sequence
+from typing import Any, Protocol
+
+from ._request import Request
+
+# Weak, so that a lock does not keep an abandoned task alive.
+TaskRef = weakref.ref[asyncio.Task[Any]]
+
+_BLOCKED_LOOP = (
+    "use `async with` or `acquire_async`: another task of this event loop took the lock, and"
+    " cannot run while a synchronous call waits"
+)
+_OTHER_OWNER = (
+    "the holder's block is in another task, thread or context, and reentrant blocks nest only"
+    " within one; if the holder waits for this work, let it call the work directly, or take no"
+    " lock here"
+)
+_NOT_REENTRANT = (
+    "if this same thread or task holds it, use two blocks that both have reentrant=True"
+)
+
+
+class Hold(Protocol):
+    """A held lock: its request, and the task that acquired it."""
+
+    request: Request
+    task: TaskRef | None
+
+
+def running_task() -> TaskRef | None:
+    # Every acquisition asks. Outside a loop, `current_task` alone would cost it an exception.
+    loop = asyncio._get_running_loop()
+    task = asyncio.current_task(loop) if loop else None
+    return weakref.ref(task) if task else None
+
+
+def for_own_lock(request: Request, blocked: TaskRef | None, holds: Sequence[Hold]) -> list[str]:
+    """`blocked` is the task that waits synchronously, if any. `holds` are all of its client."""
+    wanted = set(request.resources)
+    rivals = [hold for hold in holds if not wanted.isdisjoint(hold.request.resources)]
+
+    hints = []
+    if any(_is_other_task_of_loop(rival.task, blocked) for rival in rivals):
+        hints.append(_BLOCKED_LOOP)
+
+    if request.reentrant and all(rival.request.reentrant for rival in rivals):
+        hints.append(_OTHER_OWNER)
+    elif request.could_nest and not hints:
+        hints.append(_NOT_REENTRANT)
+    return hints
+
+
+def _is_other_task_of_loop(holder: TaskRef | None, waiter: TaskRef | None) -> bool:
+    holding = holder() if holder else None
+    waiting = waiter() if waiter else None
+    if holding is None or waiting is None:
+        return False
+    return holding is not waiting and holding.get_loop() is waiting.get_loop()
