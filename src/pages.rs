@@ -5,9 +5,6 @@
 #[doc = include_str!("../README.md")]
 mod readme {}
 
-#[doc = include_str!("../docs/comparison.md")]
-mod comparison {}
-
 #[doc = include_str!("../docs/features.md")]
 mod features {}
 
@@ -20,6 +17,10 @@ mod holders {}
 #[cfg(all(feature = "testing", feature = "durations"))]
 #[doc = include_str!("../docs/library.md")]
 mod library {}
+
+#[cfg(feature = "testing")]
+#[doc = include_str!("../docs/migrating.md")]
+mod migrating {}
 
 #[cfg(feature = "testing")]
 #[doc = include_str!("../docs/recipes.md")]

@@ -37,7 +37,7 @@ impl Released {
 ///
 /// Dropping the guard releases the lock in the background, even outside a runtime, during runtime
 /// shutdown, in an aborted task or while panicking. Call [`release`](Self::release) to get the
-/// result.
+/// result. To leave the lock until it expires, as a cooldown, call [`into_parts`](Self::into_parts).
 ///
 /// Unless [disabled](crate::Lock::without_watchdog), a watchdog extends the lock every third of its
 /// TTL. [`lost`](Self::lost) resolves when ownership is no longer certain.
@@ -306,8 +306,8 @@ impl Guard {
         Ok(*self.released.get_or_init(|| released))
     }
 
-    /// Consumes the guard without releasing, so that the lock can be adopted elsewhere before it
-    /// expires.
+    /// Consumes the guard without releasing, so that the lock expires with its TTL unless it is
+    /// adopted elsewhere.
     ///
     /// The lock is not extended until [`Redlock::adopt`](crate::Redlock::adopt) takes it over. For
     /// an [owner](crate::Owner), this hands over the whole lock: its other guards report it as
@@ -318,6 +318,17 @@ impl Guard {
     ///
     /// A slow master may get the key only after the adopter's release, and then keeps it for its
     /// TTL. To prevent that, [`close`](crate::Redlock::close) the handle before passing the parts on.
+    ///
+    /// # Examples
+    /// A cooldown, which refuses further calls for ten seconds. Dropping the guard would release
+    /// the lock at once, and after `mem::forget` the watchdog would extend it forever.
+    /// ```no_run
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// let cooldown = redlock.lock("mail:7").ttl(std::time::Duration::from_secs(10));
+    /// drop(cooldown.try_acquire().await?.into_parts());
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("cooldown", "throttle", "detach", "leak", "forget"))]
     pub fn into_parts(mut self) -> Parts {
         let parts = Parts::of(self.state());
         self.detached = true;

@@ -208,6 +208,9 @@ impl Lock {
     }
 
     /// Disables automatic extension, so the lock is lost when its validity ends.
+    ///
+    /// Dropping the guard still releases the lock. For a cooldown, which must stay until its TTL
+    /// ends, give up the guard with [`Guard::into_parts`].
     pub fn without_watchdog(mut self) -> Self {
         self.watchdog = false;
         self

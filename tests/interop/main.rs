@@ -2,6 +2,7 @@
 //!
 //! `others.rs` tests libraries for Python, JavaScript and Go, `rust.rs` the crate rslock, and
 //! `sqlx.rs` PostgreSQL advisory locks. Each library takes both roles, holder and contender.
+//! `old_lock_file.rs` installs ours beside old versions of its dependencies.
 #![cfg(feature = "client")]
 #![expect(
     clippy::unwrap_used,
@@ -10,6 +11,7 @@
 )]
 
 mod driver;
+mod old_lock_file;
 mod others;
 mod rust;
 #[cfg(feature = "postgres")]

@@ -217,6 +217,44 @@ def test_lock_outlasts_uvicorns_graceful_timeout(program, older, redlock, tmp_pa
     assert redlock.status("account:99").state == "free"
 
 
+def test_one_of_uvicorns_workers_runs_the_scheduler(program, fleet, tmp_path):
+    def start_worker(name):
+        return program(f"""
+            import logging, uvicorn
+            from fastapi import FastAPI
+            logging.disable()
+            async def run_scheduler():
+                print("started")
+                try:
+                    await asyncio.Event().wait()
+                finally:
+                    print("stopped")
+            exec({snippet("lifespan").replace("ttl=10", "ttl=3")!r})
+            uvicorn.run(app, uds={str(tmp_path / name)!r})
+        """)
+
+    first = start_worker("first")
+    first.expect("started")
+    fleet.steal("scheduler")
+    first.expect("stopped")
+    for client in fleet.clients:
+        client.delete("scheduler")
+    first.expect("started")
+
+    # A standby serves requests, and can be shut down, without having run the scheduler.
+    standby, successor = start_worker("standby"), start_worker("successor")
+    servers.wait_until((tmp_path / "standby").exists)
+    standby.send_signal(signal.SIGINT)
+    standby.finish()
+
+    first.send_signal(signal.SIGINT)
+    first.finish("stopped\n")
+    successor.expect("started")
+    successor.send_signal(signal.SIGINT)
+    successor.finish("stopped\n")
+    assert fleet.count("scheduler") <= 1
+
+
 def test_a_thousand_calls_on_one_name_take_turns(memory):
     inside, lock = threading.Lock(), memory.lock("k")
 

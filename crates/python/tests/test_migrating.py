@@ -1,0 +1,91 @@
+"""The examples of the migration guide, and its rollout from python-redis-lock."""
+
+import contextlib
+import re
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import redis
+import redis_lock
+
+import quorumlock
+import servers
+from quorumlock import compat
+
+PAGE = (Path(__file__).parents[3] / "docs/migrating.md").read_text()
+ROUNDS = 5
+
+
+@pytest.fixture
+def guide():
+    """The names that the page defines, with the `url` and a `client` of their server."""
+    with servers.redis() as master, redis.Redis.from_url(master.url) as client:
+        code = "".join(re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL))
+        code, urls = re.subn(r"redis://[\w.:]+", master.url, code)
+        assert urls == 1
+        names = {"client": client, "url": master.url}
+        exec(code, names)
+        with names["redlock"]:
+            yield SimpleNamespace(**names)
+
+
+def test_export_runs_unless_an_old_client_has_the_lock(guide, capsys):
+    guide.export()
+    assert guide.client.set("export", "old", nx=True, ex=3600)
+    guide.export()
+    assert capsys.readouterr().out == "exporting\nskipped\n"
+
+
+def test_cooldown_lets_one_call_through(guide):
+    with pytest.warns(ResourceWarning):
+        assert [guide.may_mail(7) for _ in range(5)] == [True, False, False, False, False]
+    assert 0 < guide.client.ttl("mail:7") <= 45
+
+
+def test_another_client_releases_by_token(guide):
+    with pytest.warns(ResourceWarning):
+        token = guide.redlock.lock("k", watchdog=False).acquire().token
+    with quorumlock.Redlock(guide.url) as other:
+        compat.Lock(other, "k").do_release(token)
+    assert not guide.client.exists("k")
+
+
+def test_compat_takes_a_client_a_long_timeout_and_a_token(guide):
+    assert guide.enqueue(guide.client, "job 1")
+    assert guide.client.ttl("import") > 3000
+    assert not guide.enqueue(guide.client, "job 2")
+    guide.finish(guide.client, "job 1")
+    assert guide.enqueue(guide.client, "job 2")
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("versions", "loses_updates"),
+    [(("old", "both", "both"), False), (("both", "both", "new"), False), (("old", "new"), True)],
+    ids=["first deployment", "second deployment", "control"],
+)
+def test_rollout_from_python_redis_lock(guide, versions, loses_updates):
+    client = guide.client
+    locks = {
+        "old": lambda: redis_lock.Lock(client, "account", expire=60),
+        "both": lambda: guide.both_locks(client, "account"),
+        "new": lambda: guide.redlock.lock("account"),
+    }
+    overlap = threading.Barrier(2)
+
+    def deposit(version):
+        for _ in range(ROUNDS):
+            with locks[version]():
+                balance = int(client.get("balance") or 0)
+                # If a second holder can get in, it has the time to read the same balance.
+                with contextlib.suppress(threading.BrokenBarrierError):
+                    overlap.wait(0.3)
+                overlap.reset()
+                client.set("balance", balance + 1)
+
+    with ThreadPoolExecutor(len(versions)) as pool:
+        list(pool.map(deposit, versions))
+    assert (int(client.get("balance")) < ROUNDS * len(versions)) == loses_updates
