@@ -12,6 +12,7 @@ import redis
 
 import quorumlock
 import servers
+from quorumlock import _monitor
 from quorumlock.compat import _mirror, _server
 from quorumlock.testing import InMemory
 
@@ -123,6 +124,16 @@ def forget_servers():
     yield
     _mirror._kept.clear()
     _server._histories.clear()
+
+
+@pytest.fixture(autouse=True)
+def forget_locks():
+    """A lock that a test leaves behind would be logged in a later one, as forgotten or as lost."""
+    watches = _monitor.monitor().watches
+    earlier = watches.copy()
+    yield
+    for watch in watches.copy().keys() - earlier:
+        watch.stop()
 
 
 @pytest.fixture

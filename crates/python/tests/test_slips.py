@@ -72,11 +72,7 @@ def test_only_forgotten_locks_are_reported_and_only_once(memory, caplog, logged)
         names = re.findall(r"'(.*?)'", "".join(messages(caplog, FORGOTTEN)))
         assert names == ["failed", "later"]
         assert brief.status("failed").state == "held"
-
         kept.release()
-        for name in ("failed", "later", "as in redis-py"):
-            brief.steal(name)
-        memory.steal("within its TTL")
 
 
 def test_forgotten_lock_is_reported_only_if_logging_is_set_up(program, urls):
