@@ -92,6 +92,7 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 // | Attempt        | one attempt               | what is sent to which master, and when                   |
 // | CleanupQueue   | one master                | when an unacknowledged delete is sent again              |
 // | FencedRound    | one fenced attempt        | the fencing tokens, and whether a second round is needed |
+// | Latency*       | one master                | whether it is too slow for a waiter to wait for          |
 // | PeriodCheck    | one periodic job          | whether it has run, and when to record it                |
 // | ReleaseTracker | one wait                  | whether release notifications trigger an attempt         |
 // | Restoration    | one lost counter          | its new value, or that tokens may repeat                 |
@@ -99,7 +100,10 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 // | RttEstimator   | one handle                | how long to wait for a probe                             |
 // | SlotSearch     | one pass over a semaphore | which slot to try                                        |
 // | SplitRetry     | one single try            | whether a denial is a split vote, and when to retry      |
+// | Waiter*        | one wait                  | whether to queue, to subscribe and to skip slow masters  |
 // | Waiting        | one wait                  | when and how to retry, and when to give up               |
+//
+// * Private to this crate. `wait/mod.rs` follows a request through them.
 #[doc(hidden)]
 pub use self::{
     admission::{
