@@ -206,6 +206,15 @@ impl Queued<'_, '_> {
                 .handle_conflicts(&conflicts_to_read(refusal), &states);
         }
 
+        self.record_error(refusal).await?;
+        Ok(self.waiter.schedule(&refused, clock::now(), random::draw()))
+    }
+
+    /// Keeps the error that best explains the wait so far, and shares it with the waiters behind.
+    async fn record_error(&mut self, refusal: &Refusal) -> Result<(), Error> {
+        let acquisition = &mut *self.acquisition;
+        let refused = refusal.summary;
+
         // A slow master may have been about to grant the lock, so skipping it shows no holder.
         let is_undecided = refused.has_skipped_slow() || self.waiter.needs_slow_votes();
         if !is_undecided && (self.last_error.is_none() || refused.is_informative()) {
@@ -230,7 +239,7 @@ impl Queued<'_, '_> {
             self.split_error = Some(error);
         }
 
-        Ok(self.waiter.schedule(&refused, clock::now(), random::draw()))
+        Ok(())
     }
 
     /// Sleeps until the next attempt is due. Returns whether there is one.
