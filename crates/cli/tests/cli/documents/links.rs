@@ -34,8 +34,9 @@ fn every_page_is_in_the_summary() {
     let names = pages
         .iter()
         .filter_map(|page| page.path.strip_prefix("docs/"));
-    let missing =
-        names.filter(|name| *name != "SUMMARY.md" && !summary.contains(&format!("({name})")));
+    // These two only lead to the pages: one in the book, and the other on a code host.
+    let is_index = |name: &str| matches!(name, "SUMMARY.md" | "README.md");
+    let missing = names.filter(|name| !is_index(name) && !summary.contains(&format!("({name})")));
     report(
         &missing
             .map(|name| format!("docs/SUMMARY.md lacks {name}"))
