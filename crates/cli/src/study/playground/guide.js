@@ -183,13 +183,14 @@ const LESSONS = [
   },
   {
     name: "a6-reads",
-    title: "Fence the read too",
+    title: "Only the writes are fenced",
     scenario: "payment-fenced-writes",
     opens: "b finds its lock still valid",
     stopsBefore: "a resumes",
     setup: `Here the clients present their tokens only when they write, and ${A} resumes while ${B} is still working.`,
     question: `${B} has token 2. Does the account reject the write of ${A}, with token 1?`,
     outcome: `The account has not seen token 2, so it accepts token 1. ${B} has already read "unpaid", and charges it again.`,
-    conclusion: `In short: Redlock's safety rests on A1 to A6. With fencing, present the token before you read what decides the write.`,
+    conclusion: `In short: Redlock's safety rests on A1 to A6. With fencing, present the token before you read what decides the write.
+      <a href="#scenario=payment-fenced-writes&amp;set=fence-reads=on">See the same write rejected</a> once the reads are fenced.`,
   },
 ];

@@ -221,8 +221,8 @@ function showRun({ page, warnings, faults }, lesson, predicts) {
   if (lesson?.question) offerQuestion(lesson, goToQuestion);
   if (lesson?.question && predicts) {
     goToQuestion();
-    // From Next, the right arrow key would open the remedy, which gives the answer away.
-    $("[data-go='1']").focus({ preventScroll: true });
+    // After a link, the keys step through the run. A reader who is turning the lessons keeps that button.
+    if (!["back", "next"].includes(focused)) $("[data-go='1']").focus({ preventScroll: true });
   }
 
   fitTimeline();
@@ -367,7 +367,7 @@ function showLesson(lesson) {
   $("#position").textContent = `${index + 1} of ${LESSONS.length}`;
   $("#leave").href = fragment(initial(lesson.scenario));
   $("#back").ariaDisabled = index === 0;
-  $("#next").textContent = index === LESSONS.length - 1 ? "Finish" : "Next";
+  $("#onward").textContent = index === LESSONS.length - 1 ? "Finish" : "Next";
   linkContents();
   TOPICS.forEach((other, place) => { $("#contents").children[place].firstChild.ariaCurrent = other === topic; });
 
@@ -400,6 +400,25 @@ function turn(by) {
   return Boolean(next);
 }
 
+// Goes forward, but never past a question or its answer. Returns false at the end of the path.
+function advance() {
+  const { lesson = shown.state.lesson, predicts } = readUrl().state;
+  const isShown = lesson === shown.state.lesson;
+
+  if (isShown && document.body.matches(".hides-verdict")) {
+    $("#whole").click();
+    return true;
+  }
+
+  // The question's run is still under way, or its request has failed and is repeated.
+  if (!isShown && predicts && LESSONS[lesson].question) {
+    if (!isRunning) followUrl();
+    return true;
+  }
+
+  return turn(1);
+}
+
 // The arrow keys step through the run if it has the focus, and otherwise through the lessons.
 function turnByKey(event) {
   const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
@@ -407,7 +426,8 @@ function turnByKey(event) {
   if ($("#guide").hidden || event.target.closest("#run")) return;
 
   event.preventDefault();
-  turn(by);
+  if (by > 0) advance();
+  else turn(by);
 }
 
 // ---- Faults on the timeline
@@ -518,7 +538,7 @@ $("#cancel").onclick = () => $("dialog").close();
 $("dialog form").onsubmit = () => set("fault", `{${$("#kind").value},${targetRole()}="${$("#target").value}",at="${Number($("#at").value)}ms"}`);
 addEventListener("resize", fitTimeline);
 $("#back").onclick = () => turn(-1);
-$("#next").onclick = () => turn(1) || $("#leave").click();
+$("#next").onclick = () => advance() || $("#leave").click();
 document.addEventListener("keydown", turnByKey);
 
 for (const topic of TOPICS) {

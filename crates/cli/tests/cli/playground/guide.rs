@@ -145,13 +145,40 @@ fn the_path_follows_the_keyboard_and_the_history() {
     on_the_server(use_keyboard_and_history);
 }
 
-/// Waits for the lesson with this number, counted from 1.
+#[test]
+#[ignore = "needs chromium"]
+fn the_last_lesson_links_to_the_same_run_with_fenced_reads() {
+    on_the_server(|page, url| {
+        for device in [LAPTOP, SHORT_PHONE] {
+            page.load(&format!("{url}#guide=a6-reads&predict"), device);
+            page.shows("#lesson h2", "Only the writes are fenced");
+            assert_eq!(page.get("#lesson a", "checkVisibility()"), false);
+
+            page.drag("#next", 0.5, 0.0);
+            page.shows("#result", STALE_WRITE);
+            assert_eq!(page.get("#lesson a", "checkVisibility()"), true);
+
+            page.get("#lesson a", "click()");
+            page.waits_for("#result", UPHELD);
+            page.photograph(&format!("{}-fenced-reads", device.name));
+            page.shows("#changes", "fence-reads=on");
+            page.shows("#told", "a is rejected by the account");
+            assert!(page.is_in_sight("#told"), "{device:?}");
+        }
+    });
+}
+
+/// Waits for the lesson with this number, counted from 1, on the path that "Start here" opens.
 fn arrives_at(page: &mut Page, number: usize) {
+    arrives_with(page, number, "&predict");
+}
+
+fn arrives_with(page: &mut Page, number: usize, link_suffix: &str) {
     let position = format!("{number} of {}", LESSONS.len());
     page.waits_for("#position", &position);
     assert_eq!(page.get("#position", "innerText"), position);
 
-    let fragment = format!("#guide={}", LESSONS[number - 1].name);
+    let fragment = format!("#guide={}{link_suffix}", LESSONS[number - 1].name);
     assert_eq!(page.0.ask("location.hash"), fragment);
 }
 
@@ -166,6 +193,16 @@ pub(super) fn read_every_lesson(page: &mut Page, url: &str, device: Device) {
 
     for (index, lesson) in LESSONS.iter().enumerate() {
         arrives_at(page, index + 1);
+
+        // Each failure begins as a question, and the same button answers it.
+        if lesson.verdict != UPHELD {
+            assert_eq!(page.get("#next", "innerText"), "Show the answer");
+            page.drag("#next", 0.5, 0.0);
+        }
+        let is_last = index + 1 == LESSONS.len();
+        let label = if is_last { "Finish" } else { "Next" };
+        assert_eq!(page.get("#next", "innerText"), label);
+
         page.photograph(&format!("{}-{}", device.name, lesson.name));
         compare_with_the_run(page, lesson);
         for (_, item, label) in PICTURES.iter().filter(|(name, ..)| *name == lesson.name) {
@@ -275,7 +312,7 @@ pub(super) fn use_keyboard_and_history(page: &mut Page, url: &str) {
 
     // A lesson has a link, and the reader can experiment with its run and return.
     page.load(&format!("{url}#guide=a2-remedy"), LAPTOP);
-    arrives_at(page, 8);
+    arrives_with(page, 8, "");
     page.shows("#contents [aria-current=true]", "A2");
     page.get("#leave", "click()");
     page.waits_for("body", "Is it always safe?");
@@ -286,5 +323,5 @@ pub(super) fn use_keyboard_and_history(page: &mut Page, url: &str) {
     page.shows("#result", UPHELD);
 
     page.get("#contents li:last-child a", "click()");
-    arrives_at(page, 17);
+    arrives_with(page, 17, "");
 }

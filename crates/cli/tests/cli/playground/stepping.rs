@@ -22,6 +22,55 @@ fn every_question_fits_a_phone() {
     on_the_server(|page, url| answer_every_question(page, url, SHORT_PHONE));
 }
 
+#[test]
+#[ignore = "needs chromium"]
+fn one_key_leads_through_a_question_and_its_answer_to_the_remedy() {
+    on_the_server(|page, url| {
+        for key in ["Enter", "ArrowRight"] {
+            page.load(&format!("{url}#guide=validity&predict"), LAPTOP);
+            page.shows("#position", "4 of");
+
+            page.press(&[key]);
+            page.waits_for("#lesson", "Does it get the lock?");
+            assert_hidden(page, &[TWO_HOLDERS, "Next"]);
+
+            page.press(&[key]);
+            page.shows(".result", TWO_HOLDERS);
+            assert_hidden(page, &["Show the answer"]);
+
+            page.press(&[key]);
+            page.waits_for("#lesson", "Remedy for A1");
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn the_main_button_skips_no_question_and_no_hidden_answer() {
+    on_the_server(|page, url| {
+        // These presses all come before the question is drawn.
+        page.load(&format!("{url}#guide=majorities&predict"), LAPTOP);
+        page.shows("#position", "3 of");
+        page.0
+            .ask("for (let press = 0; press < 3; press++) document.querySelector('#next').click()");
+        assert_eq!(page.0.ask("location.hash"), "#guide=a1&predict");
+        page.waits_for("#lesson", "Does it get the lock?");
+
+        // The answer is still due after a step back from the question.
+        page.drag("[data-go='-1']", 0.5, 0.0);
+        page.drag("#next", 0.5, 0.0);
+        page.shows(".result", TWO_HOLDERS);
+
+        // A reader who has stepped to the violation has seen it.
+        page.drag("#predict", 0.5, 0.0);
+        page.drag("[data-go='1']", 0.5, 0.0);
+        page.drag("[data-go='1']", 0.5, 0.0);
+        page.shows(".result", TWO_HOLDERS);
+        page.drag("#next", 0.5, 0.0);
+        page.waits_for("#lesson", "Remedy for A1");
+    });
+}
+
 /// Replaces the interval timer, so that `tick()` advances a playing run, and says whether one plays.
 const MANUAL_TIMER: &str = "{
     let callback;
