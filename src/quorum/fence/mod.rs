@@ -2,7 +2,8 @@
 //!
 //! Each master keeps a counter per resource, which a grant increments. The token is the highest
 //! counter in the granting quorum. A second round *raises* the lower counters of that quorum to it,
-//! and a background raise, or *spread*, then does the same on the other masters.
+//! and a background raise, or *spread*, then does the same on the other masters. It goes on
+//! after the release, and `close` waits for it.
 //!
 //! The Lua scripts are in `master`. [`Stored`] models them for the model checker.
 //!

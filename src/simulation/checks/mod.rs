@@ -60,6 +60,9 @@ pub(super) enum Check {
     Progress,
     /// On a steady network, that takes a few round trips on average, and nobody is passed over.
     /// Busy clients keep that pace beside one sick master.
+    ///
+    /// It applies to unlimited waits on independent masters, one of which may be far away, lose
+    /// packets or stall.
     Latency,
     /// A holder keeps its lock while it reaches a quorum that has it, and spreads it to the others.
     /// So it survives faults that strike one minority after another.

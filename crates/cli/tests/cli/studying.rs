@@ -61,6 +61,21 @@ fn the_readme_takes_its_commands_from_the_tour() {
     }
 }
 
+#[test]
+fn the_answers_to_the_playgrounds_exercises_are_true() {
+    for arguments in [
+        "payment-paused-holder --set pause=880ms --set expect.once=upheld",
+        "payment-paused-holder --set pause=920ms --set expect.once=broken",
+        "payment-paused-holder --set ttl=20s --set pause=21s --set expect.once=broken",
+        "payment-fenced --set check-fence=off --set expect.once=broken",
+        "restart-without-quarantine --set masters=4 --set expect.one-holder=upheld",
+        "kleppmann-4-restart --set persistence=everysec --set expect.one-holder=broken",
+        "kleppmann-4-restart --set persistence=always --set expect.one-holder=upheld",
+    ] {
+        output(bare(), words(&format!("study run {arguments}"))).expect(0);
+    }
+}
+
 /// With all assumptions and rules in force, a search must find no violation. Otherwise it must find one.
 #[test]
 fn a_search_exits_with_0_only_on_the_expected_result() {
