@@ -134,6 +134,17 @@ def test_restart_is_quarantined_without_native_tls(tls):
     assert not tls.is_granted()
 
 
+@pytest.mark.parametrize("mode", ["default"])
+@pytest.mark.parametrize("set_up", [self_signed])
+@pytest.mark.parametrize("others", ["", "/etc/ssl/certs"])
+def test_restart_is_quarantined_with_an_unreadable_system_authority(tls, others, monkeypatch):
+    monkeypatch.setenv("SSL_CERT_FILE", f"{tls.folder}/missing")
+    monkeypatch.setenv("SSL_CERT_DIR", others)
+    assert tls.client.lock("app:k", timeout=30).acquire(blocking=False)
+    tls.restart()
+    assert not tls.is_granted()
+
+
 @pytest.mark.parametrize("mode", ["strict"])
 @pytest.mark.parametrize("set_up", [version_1_client])
 @pytest.mark.parametrize("marker", ["", "seen {own} {now}", "seen {other} 1", "member {other} 1"])

@@ -125,7 +125,10 @@ pub(crate) async fn connect(
             })
         }
     };
-    endpoint.log_in(timeout, handshake).await
+
+    let connected = endpoint.log_in(timeout, handshake).await?;
+    endpoint.handle_connected();
+    Ok(connected)
 }
 
 /// Refuses a Sentinel, and a cluster node that redirects the marker key and so could never be

@@ -102,6 +102,14 @@ impl Endpoint {
         self.modified(|server| server.tls.system_roots = Default::default())
     }
 
+    /// A connect has got through all of its handshakes.
+    pub(super) fn handle_connected(&self) {
+        #[cfg(feature = "tls")]
+        if let Some(server) = self.server() {
+            server.tls.system_roots.expire();
+        }
+    }
+
     pub(crate) fn server(&self) -> Option<&Server> {
         match self {
             Self::Server(server) => Some(server),
@@ -270,7 +278,9 @@ impl Endpoint {
         timeout: Duration,
     ) -> Result<Connection, Fault> {
         let open = |endpoint: Self| async move { Ok(endpoint.dial(config, timeout).await?) };
-        self.log_in(timeout, open).await
+        let connection = self.log_in(timeout, open).await?;
+        self.handle_connected();
+        Ok(connection)
     }
 
     /// Runs a handshake with the current credentials; `timeout` bounds each step.

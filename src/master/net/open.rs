@@ -109,6 +109,8 @@ async fn explain_untrusted(server: &Server, limit: Duration, mut fault: Fault) -
         tokio::time::timeout(limit, server.tls.system_roots.skipped()),
         tokio::time::timeout(limit, super::tls_probe::presented(&server.info)),
     );
+    server.tls.system_roots.expire();
+
     for observation in [skipped, presented] {
         if let Ok(Some(text)) = observation {
             fault = fault.followed_by(&text);

@@ -22,7 +22,7 @@ use tokio::task::spawn_blocking;
 /// A connect may need several handshakes in a row, as for Sentinels or a server without RESP3. A read
 /// is slow if this many would not fit into the connect timeout.
 const HANDSHAKES_PER_CONNECT: u32 = 4;
-/// How long a slow read serves further connections. It exceeds the longest pause between reconnects.
+/// How long a slow read waits for a connect that gets through. It exceeds the longest pause between reconnects.
 const SLOW_READ_LIFETIME: Duration = Duration::from_secs(10);
 /// How many skipped files an error names.
 const MAX_NAMED: usize = 3;
@@ -49,22 +49,17 @@ impl SystemRoots {
         spawn_blocking(move || Ok(Arc::clone(&latest.insert(Snapshot::read()?).roots))).await?
     }
 
+    /// A connect has ended with a verdict on the server, so the next one reads again.
+    pub(super) fn expire(&self) {
+        // If it is locked, another connect is reading or has yet to end.
+        if let Ok(Some(snapshot)) = self.0.try_lock().as_deref_mut() {
+            snapshot.is_expired = true;
+        }
+    }
+
     /// Names the files that the latest read has skipped, if any.
     pub(super) async fn skipped(&self) -> Option<String> {
-        let latest = self.0.lock().await;
-        let skipped = &latest.as_ref()?.skipped;
-        if skipped.is_empty() {
-            return None;
-        }
-
-        let named = skipped.iter().take(MAX_NAMED);
-        let mut list = Vec::from_iter(named.map(|path| format!("{path:?}"))).join(", ");
-        if skipped.len() > MAX_NAMED {
-            list += &format!(" and {} more", skipped.len() - MAX_NAMED);
-        }
-        Some(format!(
-            "the system's authorities in {list} are unreadable or invalid, and were skipped"
-        ))
+        describe(&self.0.lock().await.as_ref()?.skipped)
     }
 
     /// Clears redis-rs's copy of the authorities if they have changed. It parses them only once.
@@ -96,6 +91,7 @@ struct Snapshot {
     skipped: BTreeSet<PathBuf>,
     began: Moment,
     ended: Moment,
+    is_expired: bool,
 }
 
 impl Snapshot {
@@ -121,19 +117,43 @@ impl Snapshot {
             skipped.extend(store_files().filter(|file| is_invalid(file)));
         }
 
+        // No server could pass, and the store may only be late, like a volume that is being mounted.
+        if roots.is_empty()
+            && let Some(cause) = describe(&skipped)
+        {
+            return Err(io::Error::other(cause));
+        }
+
         Ok(Self {
             roots: Arc::new(roots),
             skipped,
             began,
             ended: clock::now(),
+            is_expired: false,
         })
     }
 
     /// Whether it will do for a connection that has `asked` for the authorities at that time.
     fn serves(&self, asked: Moment, connect_timeout: Duration) -> bool {
         let is_slow = self.ended.since(self.began) > connect_timeout / HANDSHAKES_PER_CONNECT;
-        asked < self.ended || is_slow && asked.since(self.ended) < SLOW_READ_LIFETIME
+        let is_current = !self.is_expired && asked.since(self.ended) < SLOW_READ_LIFETIME;
+        asked < self.ended || is_slow && is_current
     }
+}
+
+fn describe(skipped: &BTreeSet<PathBuf>) -> Option<String> {
+    if skipped.is_empty() {
+        return None;
+    }
+
+    let named = skipped.iter().take(MAX_NAMED);
+    let mut list = Vec::from_iter(named.map(|path| format!("{path:?}"))).join(", ");
+    if skipped.len() > MAX_NAMED {
+        list += &format!(" and {} more", skipped.len() - MAX_NAMED);
+    }
+    Some(format!(
+        "the system's authorities in {list} are unreadable or invalid"
+    ))
 }
 
 /// Whether the process or the host is out of descriptors or memory.
@@ -199,6 +219,7 @@ mod tests {
                 skipped: BTreeSet::new(),
                 began: at(0),
                 ended: at(ended),
+                is_expired: false,
             };
             snapshot.serves(at(asked), Duration::from_secs(1))
         };

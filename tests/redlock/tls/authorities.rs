@@ -10,6 +10,7 @@ use quorumlock::{Builder, MasterAddress, Redlock};
 use quorumlock_masters::{Group, SentinelGroup, Server, ServerBuilder, TlsFiles};
 use rcgen::{CertificateParams, KeyPair};
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -93,6 +94,14 @@ async fn assert_locks(redlock: &Redlock) {
     guard.release().await.unwrap();
 }
 
+async fn assert_untrusted_after_reconnect(redlock: &Redlock, server: &Server) {
+    let disconnect = ["CLIENT", "KILL", "TYPE", "normal"];
+    server.command(&disconnect).unwrap();
+    let error = redlock.lock("b").wait(GENEROUS).acquire().await;
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("unknown authority"), "{error}");
+}
+
 async fn refusal(client: Builder) -> String {
     let redlock = client.connect().await.unwrap();
     let error = redlock.lock("a").try_acquire().await.unwrap_err();
@@ -129,10 +138,6 @@ async fn a_broken_file_is_skipped_and_named_if_the_server_is_untrusted() {
     let certificate = Certificate::valid();
     let server = certificate.server().start().unwrap();
 
-    let error = refusal(client(&url(&server))).await;
-    assert!(error.contains("unknown authority"), "{error}");
-    assert!(error.contains(file.to_str().unwrap()), "{error}");
-
     let broken = file.with_file_name("broken.pem");
     for rest in [
         "AAAA\n",
@@ -148,6 +153,25 @@ async fn a_broken_file_is_skipped_and_named_if_the_server_is_untrusted() {
         assert!(error.contains(broken.to_str().unwrap()), "{error}");
         assert!(!error.contains(file.to_str().unwrap()), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_wait_outlasts_a_missing_store() {
+    let Some(file) = system_file() else { return };
+    let certificate = Certificate::valid();
+    let server = certificate.server().start().unwrap();
+    let redlock = client(&url(&server)).connect().await.unwrap();
+
+    let error = redlock.lock("a").try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains("authorities.pem"), "{error}");
+
+    let provide = async {
+        tokio::time::sleep(ms(500)).await;
+        let complete = certificate.files.cert.with_extension("copy");
+        fs::write(&complete, &certificate.pem).unwrap();
+        fs::rename(complete, file).unwrap();
+    };
+    tokio::join!(assert_locks(&redlock), provide);
 }
 
 #[tokio::test]
@@ -169,8 +193,31 @@ async fn a_read_that_outlasts_the_connect_timeout_is_not_repeated() {
     assert_eq!(names.filter(|name| name.starts_with("tokio")).count(), 1);
 
     // A second read would never end.
-    fs::write(file, &certificate.pem).unwrap();
+    fs::write(&file, &certificate.pem).unwrap();
     assert_locks(&redlock).await;
+}
+
+#[tokio::test]
+async fn a_slow_read_serves_only_until_a_connect_gets_through() {
+    let Some(file) = system_file() else { return };
+    make_pipe(&file);
+    let certificate = Certificate::valid();
+    let server = certificate.server().start().unwrap();
+    let redlock = client(&url(&server))
+        .connect_timeout(ms(4000))
+        .build()
+        .unwrap();
+
+    // Opening the pipe waits for the read to begin.
+    let mut pipe = fs::File::create(&file).unwrap();
+    fs::remove_file(&file).unwrap();
+    fs::write(&file, Certificate::valid().pem).unwrap();
+    tokio::time::sleep(ms(1100)).await;
+    pipe.write_all(certificate.pem.as_bytes()).unwrap();
+    drop(pipe);
+
+    assert_locks(&redlock).await;
+    assert_untrusted_after_reconnect(&redlock, &server).await;
 }
 
 #[tokio::test]
@@ -183,11 +230,7 @@ async fn a_running_client_follows_the_systems_from_its_next_connection() {
     assert_locks(&redlock).await;
 
     fs::write(&file, Certificate::valid().pem).unwrap();
-    let disconnect = ["CLIENT", "KILL", "TYPE", "normal"];
-    server.command(&disconnect).unwrap();
-    let error = redlock.lock("b").wait(GENEROUS).acquire().await;
-    let error = error.unwrap_err().to_string();
-    assert!(error.contains("unknown authority"), "{error}");
+    assert_untrusted_after_reconnect(&redlock, &server).await;
 
     fs::write(&file, &certificate.pem).unwrap();
     let trusted = async {

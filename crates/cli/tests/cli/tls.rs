@@ -28,6 +28,14 @@ fn masters_behind_tls_are_trusted_by_an_authority_of_our_own() {
     assert!(said.expect(69).err.contains("ertificate"), "{said:?}");
 
     let mut command = on_urls(&urls);
+    command
+        .env("SSL_CERT_FILE", path("missing.pem"))
+        .env_remove("SSL_CERT_DIR");
+    let said = output(command, words("doctor --json --connect-timeout 20s"));
+    assert!(said.expect(69).out.contains("missing.pem"), "{said:?}");
+    assert!(said.out.contains("Repair that file"), "{said:?}");
+
+    let mut command = on_urls(&urls);
     command.args(["--tls-ca", "/no/such/file"]);
     output(command, words("status k")).expect(2);
 }

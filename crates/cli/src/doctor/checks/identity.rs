@@ -44,6 +44,9 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
             FaultKind::WrongPlace if error.text.contains("hash tag") => {
                 "Give every client the same prefix with a hash tag: --prefix '{locks}:'."
             }
+            FaultKind::Unreachable if error.text.contains("the system's authorities") => {
+                "Repair that file, or trust the certificate's authority with --tls-ca."
+            }
             FaultKind::NoPrimary => {
                 "Start the Sentinels or cluster nodes that the URL lists, or check the network path to them."
             }
