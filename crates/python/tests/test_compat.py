@@ -474,3 +474,14 @@ def test_each_script_is_registered_once(base, key):
     scripts = [MagicMock(), MagicMock(), MagicMock()]
     Fresh(MagicMock(**{"register_script.side_effect": scripts}), key)
     assert [Fresh.lua_release, Fresh.lua_extend, Fresh.lua_reacquire] == scripts
+
+
+def test_patch_of_do_acquire_before_the_import_stays_in_effect(program):
+    code = """
+        import redis.lock, unittest.mock
+        redis.lock.Lock.do_acquire = lambda self, token: False
+
+        from quorumlock import compat
+        print(compat.Lock(unittest.mock.MagicMock(), key).acquire(blocking=False))
+    """
+    program(code, before="import logging; logging.disable()").finish("False\n")

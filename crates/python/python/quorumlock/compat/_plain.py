@@ -12,11 +12,10 @@ import os
 import time
 import weakref
 from contextvars import ContextVar
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import redis as redis_py
-import redis.asyncio.lock
-import redis.lock
 from redis.exceptions import LockError, LockNotOwnedError, NoPermissionError, ResponseError
 
 from .. import _clock, _statement
@@ -46,8 +45,6 @@ _MIN_TTL = 1
 _QUARANTINE_POLL_SECONDS = 0.1
 # A judgement may itself change the marker, and so may other clients.
 _MAX_JUDGEMENTS = 8
-# As they were at import. A test or a tracer may replace them later.
-_STOCK_DO_ACQUIRE = (redis.lock.Lock.do_acquire, redis.asyncio.lock.Lock.do_acquire)
 
 
 class _PlainLock(Judge):
@@ -210,8 +207,7 @@ class _PlainLock(Judge):
 
     async def _set(self, token: Any) -> bool:
         """As redis-py's `do_acquire`, which would hide the reply from `_reply`."""
-        # By identity, since a wrapper made with wrapt equals what it wraps.
-        if all(self._replaced.do_acquire is not stock for stock in _STOCK_DO_ACQUIRE):
+        if not _is_stock(self._replaced.do_acquire):
             return bool(await self._reply(self._replaced.do_acquire(self, token)))
 
         milliseconds = int(self.timeout * 1000) if self.timeout else None
@@ -343,6 +339,12 @@ class _PlainLock(Judge):
         error: LockError = kind(message)
         error.lock_name = self.name  # Before redis-py 5.1, the constructor lacks it.
         return error
+
+
+def _is_stock(method: object) -> bool:
+    """Whether it is redis-py's own. A wrapper can imitate its name, `__class__` and equality."""
+    modules = "redis.lock", "redis.asyncio.lock"
+    return type(method) is FunctionType and method.__globals__.get("__name__") in modules
 
 
 def _new_token() -> bytes:
