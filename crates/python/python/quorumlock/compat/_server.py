@@ -101,6 +101,19 @@ class History:
 
 
 class Server:
+    """What is known of the server, for one combination of a client's settings.
+
+    Two attributes say how far the native clients get with TLS:
+
+    is_untrusted  tls_fault  meaning
+    False         None       They connect, or have not failed because of TLS.
+    False         set        They cannot; the redis-py client relays the checks for restarts.
+    True          None       They cannot, and nothing checks: locks fall back to redis-py's.
+    True          set        The same, after relaying was tried or in use.
+
+    Either holds only while `verdict` is current. `handle_connected` and `handle_proxy` reset both.
+    """
+
     def __init__(self, url: str, settings: object) -> None:
         self.address = _mirror.without_login(url)
         self.mode = _settings.restarts(None)
