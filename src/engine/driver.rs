@@ -9,6 +9,7 @@ use super::tasks::{Engine, Tasks};
 use crate::master::Endpoint;
 use crate::quorum::Moment;
 use crate::sys::clock;
+use futures_util::FutureExt;
 use std::cell::{RefCell, RefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
@@ -109,6 +110,9 @@ impl Driver {
                 1.. = channel.recv_many(&mut requests, per_turn) => {}
                 () = engine.changed.notified() => {}
             }
+
+            // This turn covers every change so far. A second notification would cause an idle one.
+            engine.changed.notified().now_or_never();
 
             // Under load the channel is always ready, so yield to let the sockets write.
             let busy = requests.len() > 1;
