@@ -1,0 +1,146 @@
+"""Threads and tasks on one server, against redis-py with hiredis; run it with `dev bench`."""
+
+import argparse
+import asyncio
+import contextlib
+import functools
+import importlib.util
+import statistics
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import ModuleType
+from typing import Any, NamedTuple
+
+import redis
+import redis.asyncio
+import uvloop
+
+import quorumlock
+import servers
+
+ROUNDS = 11
+SECONDS = 0.4
+TTL = 10
+OURS, REDIS_PY = "quorumlock", "redis-py"
+
+# Makes the lock for a name.
+Locks = Callable[[str], Any]
+
+
+class Row(NamedTuple):
+    title: str
+    callers: int
+    # Without an event loop, the callers are threads.
+    new_loop: Callable[[], asyncio.AbstractEventLoop] | None
+    # A lower rate, relative to redis-py's, is a regression.
+    limit: float
+
+
+ROWS = [
+    Row("1 thread", 1, None, 0.6),
+    Row("16 threads", 16, None, 1.5),
+    Row("1 task", 1, asyncio.new_event_loop, 0.7),
+    Row("1 task on uvloop", 1, uvloop.new_event_loop, 0.7),
+    Row("64 tasks", 64, asyncio.new_event_loop, 2.5),
+    Row("64 tasks on uvloop", 64, uvloop.new_event_loop, 2.5),
+]
+
+
+def count_on_threads(locks: Locks, names: list[str], end: float) -> int:
+    def count(name: str) -> int:
+        cycles = 0
+        while time.perf_counter() < end:
+            with locks(name):
+                cycles += 1
+        return cycles
+
+    with ThreadPoolExecutor(len(names)) as pool:
+        return sum(pool.map(count, names))
+
+
+async def count_in_tasks(locks: Locks, names: list[str], end: float) -> int:
+    async def count(name: str) -> int:
+        cycles = 0
+        while time.perf_counter() < end:
+            async with locks(name):
+                cycles += 1
+        return cycles
+
+    return sum(await asyncio.gather(*map(count, names)))
+
+
+def rate(locks: Locks, callers: int, runner: asyncio.Runner | None) -> float:
+    """Cycles per second, with a name for each caller."""
+    names = [f"name:{number}" for number in range(callers)]
+    start = time.perf_counter()
+    if runner:
+        cycles = runner.run(count_in_tasks(locks, names, start + SECONDS))
+    else:
+        cycles = count_on_threads(locks, names, start + SECONDS)
+    return cycles / (time.perf_counter() - start)
+
+
+def measure(row: Row, url: str, packages: dict[str, ModuleType]) -> list[dict[str, float]]:
+    with contextlib.ExitStack() as stack:
+        if row.new_loop:
+            runner = stack.enter_context(asyncio.Runner(loop_factory=row.new_loop))
+            client = redis.asyncio.Redis.from_url(url)
+            stack.callback(lambda: runner.run(client.aclose()))
+        else:
+            runner, client = None, stack.enter_context(redis.Redis.from_url(url))
+
+        rivals = [(REDIS_PY, functools.partial(client.lock, timeout=TTL))]
+        for name, package in packages.items():
+            redlock = stack.enter_context(package.Redlock(url))
+            rivals.append((name, functools.partial(redlock.lock, ttl=TTL)))
+
+        rounds = []
+        for _ in range(ROUNDS + 1):
+            rounds.append({name: rate(locks, row.callers, runner) for name, locks in rivals})
+            rivals.reverse()
+    return rounds[1:]  # The first one connects.
+
+
+def import_other(folder: Path) -> ModuleType:
+    """Imports another build of the package beside this one."""
+    name = f"quorumlock_{len(sys.modules)}"
+    spec = importlib.util.spec_from_file_location(name, folder / "quorumlock/__init__.py")
+    assert spec and spec.loader
+    package = sys.modules[name] = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(package)
+    return package
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--check", action="store_true", help="fail if a limit is missed")
+    parser.add_argument("others", nargs="*", type=Path, help="folders with other optimized builds")
+    arguments = parser.parse_args()
+    if not redis.utils.HIREDIS_AVAILABLE:
+        sys.exit("redis-py does not use hiredis")
+
+    packages = {OURS: quorumlock} | {str(it): import_other(it) for it in arguments.others}
+    missed = False
+    with servers.redis() as server:
+        for row in ROWS:
+            rounds = measure(row, server.url, packages)
+            print(f"{row.title}: {statistics.median(each[OURS] for each in rounds):.0f} cycles/s")
+
+            for rival in [REDIS_PY, *map(str, arguments.others)]:
+                ratios = sorted(each[OURS] / each[rival] for each in rounds)
+                median = statistics.median(ratios)
+                line = f"  relative to {rival}: {median:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
+                if rival == REDIS_PY:
+                    missed |= median < row.limit
+                    line += f"; the limit is {row.limit}"
+                print(line)
+
+    if missed and arguments.check:
+        sys.exit("a limit was missed")
+
+
+if __name__ == "__main__":
+    main()
