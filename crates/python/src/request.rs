@@ -51,6 +51,7 @@ impl Request {
         }))
     }
 
+    /// The rarer futures are boxed, since every acquisition would otherwise copy their size.
     pub(crate) async fn acquire(
         self,
         locks: &Locks,
@@ -63,7 +64,7 @@ impl Request {
                 .election(name)?
                 .with(self.ttl, Election::ttl)
                 .with(self.wait, Election::wait);
-            let guard = election.campaign(label).await?.into_guard();
+            let guard = Box::pin(election.campaign(label)).await?.into_guard();
             return Ok(Guard::new(any::Guard::Redlock(guard), None));
         }
         let lock = match (self.build(locks, progress)?, caller) {
@@ -73,7 +74,7 @@ impl Request {
         let Some(period) = period else {
             return Ok(Guard::new(lock.acquire().await?, None));
         };
-        match lock.acquire_if_due(period).await? {
+        match Box::pin(lock.acquire_if_due(period)).await? {
             quorumlock::Job::Due {
                 guard, may_repeat, ..
             } => Ok(Guard::new(guard, Some(Job { period, may_repeat }))),

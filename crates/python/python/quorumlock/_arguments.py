@@ -17,7 +17,7 @@ def wrong_type(argument: str, expected: str, value: object) -> TypeError:
 def duration(argument: str, value: Duration) -> timedelta:
     if isinstance(value, timedelta):
         value = value.total_seconds()
-    elif isinstance(value, bool) or not isinstance(value, int | float):
+    elif isinstance(value, bool) or not isinstance(value, (int, float)):
         raise wrong_type(argument, "a number of seconds or a timedelta", value)
     if not 0 <= value <= _MAX_SECONDS:
         raise InvalidArgument(f"{argument} must be between 0 and 100 years, not {value} seconds")
