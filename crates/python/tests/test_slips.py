@@ -119,6 +119,17 @@ def test_plain_with_in_a_task_is_advised_by_who_holds_the_lock(either, key):
     asyncio.run(main())
 
 
+def test_finished_task_is_not_said_to_be_blocked(memory):
+    async def main():
+        acquiring = asyncio.create_task(memory.lock("k").acquire_async())
+        held = await acquiring
+        [hint] = hints(memory, "k")
+        await held.release_async()
+        assert "this same thread or task" in hint
+
+    asyncio.run(main())
+
+
 def test_frozen_loop_is_logged_with_its_remedy(memory, logged, monkeypatch):
     monkeypatch.setattr(_monitor, "LONG_WAIT_SECONDS", 1)
 

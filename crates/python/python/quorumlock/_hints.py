@@ -57,6 +57,6 @@ def for_own_lock(request: Request, blocked: TaskRef | None, holds: Sequence[Hold
 def _is_other_task_of_loop(holder: TaskRef | None, waiter: TaskRef | None) -> bool:
     holding = holder() if holder else None
     waiting = waiter() if waiter else None
-    if holding is None or waiting is None:
+    if holding is None or waiting is None or holding.done():
         return False
     return holding is not waiting and holding.get_loop() is waiting.get_loop()
