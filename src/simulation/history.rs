@@ -29,7 +29,7 @@ pub(super) struct History {
     pub(super) followers: Vec<(Millis, usize, usize)>,
     /// When `masters repair` began, for each run that succeeded.
     pub(super) repairs: Vec<Millis>,
-    /// The maximum TTL, once `set-max-ttl` has succeeded.
+    /// The maximum TTL, once the operator has replaced it.
     pub(super) changed_max_ttl: Option<Millis>,
     /// When `masters admit` succeeded.
     pub(super) admitted: Option<Millis>,

@@ -2,7 +2,7 @@
 
 use super::checks::Check;
 use super::history::{OnDrop, Outage};
-use super::plan::{Data, NEXT_MAX_TTL, Procedure, TIMEOUT, TTL};
+use super::plan::{Data, FOREVER, NEXT_MAX_TTL, Procedure, TIMEOUT, TTL};
 use super::time::{now, sleep, span, together, unless};
 use super::world::{Settings, World};
 use crate::engine::Membership;
@@ -42,11 +42,7 @@ pub(super) async fn follow(world: &World<'_>, procedure: &Procedure) {
             world.history.borrow_mut().admitted = Some(now());
         }
         Procedure::Forget => {
-            together(
-                (0..world.plan.masters)
-                    .map(|master| world.restart(master, Data::Backup, now() + 100)),
-            )
-            .await;
+            restart_all(world, Data::Backup).await;
             repair(world).await;
             sleep(2_000).await;
             run(world, async |redlock| {
@@ -66,6 +62,7 @@ pub(super) async fn follow(world: &World<'_>, procedure: &Procedure) {
             run(world, async |redlock| redlock.admit_masters(&[]).await).await;
         }
         Procedure::ChangeMaxTtl => change_max_ttl(world).await,
+        Procedure::EndQuarantine(data) => end_quarantine(world, *data).await,
         Procedure::BoundFences => {
             repair(world).await;
             run(world, async |redlock| redlock.bound_fence_storage().await).await;
@@ -109,6 +106,44 @@ async fn change_max_ttl(world: &World<'_>) {
         (settings.max_ttl, settings.next_max_ttl) = (NEXT_MAX_TTL, None)
     })
     .await;
+}
+
+async fn end_quarantine(world: &World<'_>, data: Data) {
+    restart_all(world, data).await;
+
+    // The checks expect a quarantine to end within seconds. This one lasts until the admission.
+    let first = world.history.borrow().outages.len();
+    let quarantines = (0..world.plan.masters).map(|master| Outage {
+        master,
+        from: now(),
+        until: FOREVER,
+        is_down: false,
+        is_quarantined: false,
+        loses_keys: false,
+    });
+    world.history.borrow_mut().outages.extend(quarantines);
+    sleep(3 * TTL).await;
+
+    roll_out(world, |settings| {
+        settings.is_stopped = true;
+        settings.max_ttl = TTL;
+    })
+    .await;
+
+    // As in the command, connecting must not admit a master by itself.
+    let command = world.builder(world.plan.operator(), &world.current_settings());
+    let redlock = command.restarts(Restarts::Off).connect().await.unwrap();
+    redlock.admit_masters(&[]).await.unwrap();
+
+    world.history.borrow_mut().changed_max_ttl = Some(TTL);
+    for quarantine in &mut world.history.borrow_mut().outages[first..][..world.plan.masters] {
+        quarantine.until = now();
+    }
+    roll_out(world, |settings| settings.is_stopped = false).await;
+}
+
+async fn restart_all(world: &World<'_>, data: Data) {
+    together((0..world.plan.masters).map(|master| world.restart(master, data, now() + 100))).await;
 }
 
 /// Changes the settings, and waits until no client uses the old ones.

@@ -15,6 +15,8 @@ pub(super) const INSPECTOR: usize = 999;
 pub(super) const TTL: Millis = 2_000;
 /// The maximum TTL to which [`Procedure::ChangeMaxTtl`] changes.
 pub(super) const NEXT_MAX_TTL: Millis = 3_000;
+/// The first maximum TTL in a plan with [`Procedure::EndQuarantine`]: 96 hours.
+pub(super) const MISTAKEN_MAX_TTL: Millis = 96 * 3_600_000;
 /// The maximum hold time and the minimum validity of [`Usage::Bounded`].
 pub(super) const MAX_HOLD: Millis = 1_000;
 pub(super) const MIN_VALIDITY: Millis = 1_500;
@@ -125,6 +127,9 @@ pub(super) enum Procedure {
     /// Each master is added if it is not in the list, and otherwise removed.
     ChangeList(Vec<usize>),
     ChangeMaxTtl,
+    /// Restarts all masters under [`MISTAKEN_MAX_TTL`], stops the clients, runs `masters admit` with
+    /// the usual maximum, and starts the clients with that.
+    EndQuarantine(Data),
     BoundFences,
     /// Runs `masters admit` on a new group that is the only master, after clients have met it.
     Admit,
@@ -280,6 +285,14 @@ impl Plan {
                 .map(|master| master + 1)
                 .fold(self.masters, usize::max),
             _ => self.masters,
+        }
+    }
+
+    /// The maximum TTL with which the clients start.
+    pub(super) fn first_max_ttl(&self) -> Millis {
+        match self.procedure {
+            Some(Procedure::EndQuarantine(_)) => MISTAKEN_MAX_TTL,
+            _ => TTL,
         }
     }
 

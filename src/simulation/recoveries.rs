@@ -8,7 +8,7 @@ use super::plan::{
     Client, Data, FOREVER, Fault, Job::*, Kind::*, Millis, Plan, Procedure, Replicated, Step, TTL,
     Threads, Trigger,
 };
-use super::regressions::{client, cut, passes, plan};
+use super::regressions::{client, cut, passes, passing_histories, plan};
 use super::time::{now, sleep_until};
 use super::world;
 use crate::config::Topology;
@@ -61,6 +61,37 @@ fn forget_ends_the_refusal_of_a_job_for_one_loss() {
         // One of three always keeps its data here, and with it the record.
         let mut later = history.calls.iter().filter(|call| call.from > 9_000);
         assert_eq!(later.any(|call| call.error.is_some()), masters == 1);
+    }
+}
+
+#[test]
+fn admission_with_a_shorter_max_ttl_ends_a_quarantine_of_days() {
+    for masters in [1, 3] {
+        for data in [Data::Kept, Data::Backup, Data::Empty] {
+            let jobs = [Fenced, Fenced, Exclusive, Periodic];
+            let plan = Plan {
+                masters,
+                procedure: Some(Procedure::EndQuarantine(data)),
+                ..plan(jobs.map(|job| client(job, 200, 200)).to_vec(), Vec::new())
+            };
+
+            for history in passing_histories(&plan) {
+                let quarantine = history.outages.last().unwrap();
+                for client in 0..jobs.len() {
+                    // A periodic job's failed call is recorded as an empty hold.
+                    let mut holds = history.holds.iter().filter(|hold| hold.until > hold.from);
+                    let next = holds
+                        .find(|hold| hold.request.client == client && hold.from > quarantine.from);
+
+                    // It gets no lock before the admission, and no further quarantine follows.
+                    let soon = quarantine.until..quarantine.until + TTL;
+                    assert!(
+                        next.is_some_and(|hold| soon.contains(&hold.from)),
+                        "{plan:?}: {next:?} is not in {soon:?}"
+                    );
+                }
+            }
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use super::faults::{Faults, Rejecting};
 use super::group::{Group, TAG};
 use super::history::{History, Outage};
 use super::network::{KEEPALIVE_TIMEOUT, Network, Path, Segment};
-use super::plan::{Data, Fault, Kind, Millis, Plan, Procedure, Step, TTL, Threads, Trigger};
+use super::plan::{Data, Fault, Kind, Millis, Plan, Procedure, Step, Threads, Trigger};
 use super::time::{now, sleep, sleep_until, span, together, unless};
 use super::{operator, workload};
 use crate::config::Topology;
@@ -40,6 +40,8 @@ pub(super) struct Settings {
     pub(super) unstated_replicas: u8,
     /// Whether that URL has `replicas` at all.
     pub(super) states_replicas: bool,
+    /// No client may start.
+    pub(super) is_stopped: bool,
 }
 
 pub(super) struct World<'a> {
@@ -130,10 +132,11 @@ impl<'a> World<'a> {
             settings_changed: Notify::new(),
             settings: RefCell::new(watch::Sender::new(Settings {
                 list: Vec::from_iter(0..plan.masters),
-                max_ttl: TTL,
+                max_ttl: plan.first_max_ttl(),
                 next_max_ttl: None,
                 unstated_replicas: u8::from(plan.procedure == Some(Procedure::AddReplica)),
                 states_replicas: plan.procedure != Some(Procedure::StateReplicas),
+                is_stopped: false,
             })),
             backups: RefCell::default(),
         }

@@ -41,6 +41,10 @@ pub(super) async fn run_client(world: &World<'_>, index: usize) {
 
 /// Works with one handle, until its lifetime is over or the settings have changed.
 async fn run_handle(world: &World<'_>, index: usize, client: &Client) {
+    while world.current_settings().is_stopped {
+        world.settings_changed.notified().await;
+    }
+
     let receiver = world.settings.borrow().subscribe();
     let changed = world.settings_changed.notified();
     let settings = receiver.borrow().clone();
