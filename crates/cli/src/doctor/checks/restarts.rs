@@ -59,7 +59,7 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
         let what = format!("No votes from {}: {cause}.", named(deployment, &indices));
         findings.push(Finding::danger("restarts", &indices, what).with_advice(
             "Without a valid marker and a common maximum TTL, clients cannot determine a safe quarantine period.",
-            &with_way_out(deployment, "Use the same --max-ttl (QUORUMLOCK_MAX_TTL) on all clients, and correct the masters with `quorumlock masters set-max-ttl`. If another program wrote quorumlock:member, delete that key."),
+            "Use the same --max-ttl (QUORUMLOCK_MAX_TTL) on all clients, and correct the masters with `quorumlock masters set-max-ttl`. If another program wrote quorumlock:member, delete that key.",
         ));
     }
     findings.extend(waiting(deployment));
@@ -134,7 +134,12 @@ fn remedy_for_waiting(deployment: &Deployment, has_quorum: bool) -> String {
         1 => "Wait: clients recover by themselves. If the server has never been used, run `quorumlock masters admit`.",
         _ => "Wait: clients recover by themselves. Before you restart another master, run `quorumlock masters repair`. If the server has never been used, run `quorumlock masters admit`.",
     }.to_owned();
-    if !has_quorum && deployment.masters.iter().all(|it| it.location.is_local()) {
+
+    // The remedies below are risky, and needless while locks are granted.
+    if has_quorum {
+        return fix;
+    }
+    if deployment.masters.iter().all(|it| it.location.is_local()) {
         fix.push_str(" For development only, --restarts off skips the quarantine; locks and fencing tokens can then repeat.");
     }
     with_way_out(deployment, &fix)

@@ -6,6 +6,8 @@ use quorumlock_masters::{Fleet, Relay, Rule};
 
 use crate::support::{on, on_urls, output, run, words};
 
+const REMEDY: &str = "masters admit --max-ttl 60s";
+
 /// The report, without its line breaks and alignment.
 fn doctor(urls: &[String], options: &str, status: i32) -> String {
     let said = output(on_urls(urls), words(&format!("doctor {options}")));
@@ -40,7 +42,6 @@ fn the_default_pause_is_stated_without_advice() {
 
 #[test]
 fn a_pause_of_days_is_stated_and_its_remedy_works() {
-    const REMEDY: &str = "masters admit --max-ttl 60s";
     let fleet = Fleet::start(1);
     let fence = |options: &str| {
         let job = ["sh", "-c", "echo $QUORUMLOCK_FENCE"];
@@ -60,14 +61,28 @@ fn a_pause_of_days_is_stated_and_its_remedy_works() {
     fleet[0].command(&["SAVE"]).unwrap();
     fleet[0].restart();
     output(on(&fleet), run("k --no-wait --max-ttl 96h", &["true"])).expect(69);
-    // The operator may not know which maximum the application has set.
-    for options in ["--max-ttl 96h", ""] {
-        let report = doctor(&fleet.urls(), options, 1);
-        for part in ["no lock is granted for 96h00m", REMEDY, "safe only after"] {
-            assert!(report.contains(part), "{part}: {report}");
-        }
+    let report = doctor(&fleet.urls(), "--max-ttl 96h", 1);
+    for part in ["no lock is granted for 96h00m", REMEDY, "safe only after"] {
+        assert!(report.contains(part), "{part}: {report}");
     }
 
     output(on(&fleet), words(REMEDY)).expect(0);
     assert!(fence("") > before);
+}
+
+#[test]
+fn admission_is_not_advised_while_locks_are_granted() {
+    let fleet = Fleet::start(3);
+    output(on(&fleet), words("masters admit --max-ttl 96h")).expect(0);
+
+    // The operator does not know which maximum the application has set.
+    let report = doctor(&fleet.urls(), "", 1);
+    assert!(report.contains("no lock is granted for 96h00m"), "{report}");
+    assert!(!report.contains(REMEDY), "{report}");
+
+    fleet[0].command(&["SAVE"]).unwrap();
+    fleet[0].restart();
+    let report = doctor(&fleet.urls(), "--max-ttl 96h", 0);
+    assert!(report.contains("quarantined after a restart"), "{report}");
+    assert!(!report.contains(REMEDY), "{report}");
 }
