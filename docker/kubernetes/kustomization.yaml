@@ -4,7 +4,8 @@ kind: Kustomization
 resources: [../masters, masters.yaml]
 
 images:
-  # Where you have pushed the image of ../Dockerfile.
+  # Where you have pushed the image of ../Dockerfile, and its version as the tag.
+  # Overlays match this placeholder's `newName`, and inherit its tag if they set none.
   - {name: quorumlock, newName: example.invalid/quorumlock, newTag: latest}
 
 configMapGenerator:

@@ -46,6 +46,10 @@ spec:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: locks}}}
+          # Not required, since many clusters have fewer than three zones.
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm: {topologyKey: topology.kubernetes.io/zone, labelSelector: {matchLabels: {app: locks}}}
       initContainers:
         # A sidecar, which outlives the server's preStop hook (Kubernetes 1.29 or newer).
         - name: repair

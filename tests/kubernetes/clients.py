@@ -19,7 +19,8 @@ def master_list(user, password):
 
 
 class Client:
-    def __init__(self, runtime, masters, max_ttl, prefix="locks:", restarts="default"):
+    def __init__(self, host, masters, max_ttl, prefix="locks:", restarts="default"):
+        """`host` is the `Runtime` or `Installation` in which the masters' names resolve."""
         self._max_ttl = max_ttl
         settings = {
             "MASTERS": masters,
@@ -27,10 +28,9 @@ class Client:
             "MAX_TTL": max_ttl,
             "RESTARTS": restarts,
             "TIMEOUT": "3s",
-            "CONNECT_TIMEOUT": "30s",
         }
         variables = {f"QUORUMLOCK_{name}": value for name, value in settings.items()}
-        self._command = [*runtime.sandbox("quorumlock", variables), "quorumlock"]
+        self._command = host.client_command(variables)
 
     def run(self, *arguments):
         return subprocess.run([*self._command, *arguments], capture_output=True, text=True)

@@ -1,96 +1,174 @@
-"""One test's namespace and nodes on the control plane, and the commands of docs/kubernetes.md."""
+"""A cluster with real kubelets, containerd, runc, CNI networking and CoreDNS.
 
-import base64
-import re
+It has user, mount, network, PID, IPC and UTS namespaces of its own, and its root is an unprivileged
+user of the host. So it has no route out, and cannot change the host's sysctls, firewall or cgroups.
+Each node has further namespaces within those. The scripts in `machines` are their first processes.
+
+There are no cgroups, and so no limits. There is no kube-proxy, so only headless Services work.
+"""
+
+import json
+import os
+import secrets
+import shutil
+import signal
 import subprocess
-import uuid
+from pathlib import Path
 
-from kubelet import Kubelet
+import images
 from manifests import ROOT
-from waiting import PATIENCE, until
+from waiting import until
+
+TOOLS = ROOT / "target/kubernetes"
+
+# The host's ID of the cluster's root, which is far above those of its accounts.
+FIRST_ID = 700_000
+
+NAMESPACES = ["--mount", "--net", "--pid", "--ipc", "--uts"]
+UNSHARE = ["unshare", *NAMESPACES, "--mount-proc", "--kill-child"]
+
+# One node is spare.
+ZONES = {"node-1": "a", "node-2": "a", "node-3": "b", "node-4": "c"}
 
 
 class Cluster:
-    def __init__(self, control_plane, runtime, manifests):
-        namespace = f"test-{uuid.uuid4().hex[:8]}"
-        self.kubectl = control_plane.kubectl(namespace)
-        self.root = manifests.root
+    def __init__(self, folder):
+        """The folder is created, and must be within reach of every user."""
+        self.folder = folder
+        self._token = secrets.token_hex()
+        # The process that has started each machine, and the ID of the machine's first process.
+        self._launchers = {}
+        self._inits = {}
 
-        # The API server then refuses a pod with any privilege.
-        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-        self.kubectl.create("Namespace", namespace, metadata={"labels": labels})
-
-        for number in range(6):
-            spec = {
-                "capacity": {"storage": "1Gi"},
-                "accessModes": ["ReadWriteOnce"],
-                "csi": {"driver": "stand-in.invalid", "volumeHandle": f"{namespace}-{number}"},
-            }
-            self.kubectl.create("PersistentVolume", f"{namespace}-{number}", spec=spec)
-
-        self.kubelet = Kubelet(runtime, self.kubectl, namespace)
+    def start(self, command):
+        self._fill_folder(command)
+        self._start_control_plane()
+        for name in ZONES:
+            self.start_node(name)
 
     def close(self):
-        print(self.kubectl("get", "pods,pvc,pdb,events"))
-        try:
-            self.kubelet.close()
-        finally:
-            self.kubectl("delete", "nodes", "--all")
+        for name in reversed(list(self._inits)):
+            self.crash(name)
 
-    def add_nodes(self, count):
-        for _ in range(count):
-            name = f"node-{uuid.uuid4().hex[:8]}"
-            metadata = {"labels": {"kubernetes.io/hostname": name}}
-            status = {"capacity": {"cpu": "2", "memory": "4Gi", "pods": "10"}}
-            self.kubectl.create("Node", name, metadata=metadata, status=status)
+        for log in sorted(self.folder.glob("logs/*")):
+            print(f"== {log.name}", *log.read_text().splitlines()[-10:], sep="\n")
 
-    def follow_manual(self, words, pod="locks-1"):
-        """Runs the shell block that has these words, for another pod than its example if asked."""
-        page = (ROOT / "docs/kubernetes.md").read_text()
-        blocks = re.findall(r"^```sh\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
-        [block] = [block for block in blocks if words in block]
+    def enter(self, namespace="default", **variables):
+        """The start of a command line that runs in the cluster, for that Kubernetes namespace."""
+        target = f"--target={self._inits['control-plane']}"
+        return ["nsenter", target, "--user", *NAMESPACES, *self._env(namespace, **variables)]
 
-        command = ["sh", "-ec", block.replace("locks-1", pod)]
-        environment = self.kubectl.environment
-        subprocess.run(command, cwd=self.root, env=environment, check=True, timeout=PATIENCE)
+    def start_node(self, name):
+        """Starts it with what its disk holds, unless it is running."""
+        if name in self._inits:
+            return
 
-    def secret(self, name, key):
-        return base64.b64decode(self.kubectl.get("secret", name)["data"][key]).decode()
+        number = name.removeprefix("node-")
+        pid = self._launch(name, [*self.enter(), *UNSHARE, "machines/node", number, ZONES[name]])
+        self._inits[name] = child_of(child_of(pid))
 
-    def pods(self):
-        return {pod["metadata"]["name"]: pod for pod in self.kubectl.get("pods")["items"]}
+        # A crashed node's link lingers for a while, so each start takes a new name.
+        link = f"veth{pid}"
+        self._ip(f"link add {link} type veth peer eth0 netns {self._inits[name]}")
+        self._ip(f"link set {link} master lan up")
+        self._ip(f"neighbour flush to 10.0.0.{number}")
+        self._ip(f"route replace 10.244.{number}.0/24 via 10.0.0.{number}")
 
-    def node_of(self, name):
-        return self.pods()[name]["spec"]["nodeName"]
+    def crash(self, name):
+        """Ends all processes of that machine at once."""
+        os.kill(self._inits.pop(name), signal.SIGKILL)
+        self._launchers.pop(name).wait()
 
-    def restart(self):
-        self.kubectl("rollout", "restart", "statefulset/locks")
+    def new_folder(self):
+        folder = self.folder / secrets.token_hex(4)
+        folder.mkdir()
+        os.chown(folder, FIRST_ID, FIRST_ID)
+        return folder
 
-    def wait_for_rollout(self):
-        self.kubectl("rollout", "status", "statefulset/locks", f"--timeout={PATIENCE}s")
+    def _fill_folder(self, command):
+        for name in ["bin", "logs", "tools"]:
+            (self.folder / name).mkdir(parents=True)
+        for path in [self.folder, self.folder / "logs"]:
+            os.chown(path, FIRST_ID, FIRST_ID)
 
-    def wait_for_successor(self, pod):
-        """Waits until the stand-in has started another pod of that name, and returns it."""
-        until(lambda: self.kubelet.pods[pod.name] is not pod, f"{pod.name} is replaced")
-        return self.kubelet.pods[pod.name]
+        # The repository may be in a home folder, which the cluster's users cannot enter.
+        shutil.copytree(Path(__file__).with_name("machines"), self.folder / "machines")
+        subprocess.run(["mount", "--bind", "--read-only", TOOLS, self.folder / "tools"], check=True)
+        stripped = self.folder / "bin/quorumlock"
+        subprocess.run(["strip", "-o", stripped, command], check=True)
 
-    def wait_until_ready(self):
-        """Waits until all pods are Ready, and the disruption budget shows it."""
+        images.write_archive(self.folder / "images.tar", TOOLS, stripped)
+        (self.folder / "tokens").write_text(f"{self._token},test,test,system:masters\n")
 
-        def is_ready(pod):
-            conditions = pod["status"].get("conditions", [])
-            ready = any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
-            return ready and "deletionTimestamp" not in pod["metadata"]
+    def _start_control_plane(self):
+        # The shell waits in its new user namespace until this process has given that its users.
+        command = ["setpriv", f"--reuid={FIRST_ID}", f"--regid={FIRST_ID}", "--clear-groups"]
+        command += [*self._env("default"), "unshare", "--user"]
+        command += ["sh", "-c", 'until [ -e mapped ]; do sleep 0.1; done; exec "$@"', "sh"]
+        pid = self._launch("control-plane", [*command, *UNSHARE, "machines/control-plane"])
 
-        def allows_eviction():
-            return self.kubectl.get("pdb", "locks")["status"]["disruptionsAllowed"] > 0
+        maps = [Path(f"/proc/{pid}/{name}") for name in ["uid_map", "gid_map"]]
+        until(lambda: not maps[0].read_text(), "the user namespace exists")
+        for path in maps:
+            path.write_text(f"0 {FIRST_ID} 65536\n")
+        (self.folder / "mapped").touch()
 
-        until(lambda: sum(map(is_ready, self.pods().values())) == 3, "all pods are Ready")
-        until(allows_eviction, "the budget allows an eviction")
+        self._inits["control-plane"] = child_of(pid)
+        until((self.folder / "started").exists, "the control plane is up")
 
-    def evict(self, name):
-        """Asks once, and returns kubectl's result."""
-        namespace = self.pods()[name]["metadata"]["namespace"]
-        path = f"/api/v1/namespaces/{namespace}/pods/{name}/eviction"
-        body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
-        return self.kubectl.attempt("create", f"--raw={path}", "-f-", body=body)
+    def _launch(self, name, command):
+        with (self.folder / "logs" / name).open("a") as log:
+            launcher = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self._launchers[name] = launcher
+        return launcher.pid
+
+    def _ip(self, arguments):
+        target = f"--target={self._inits['control-plane']}"
+        subprocess.run(["nsenter", target, "--user", "--net", "ip", *arguments.split()], check=True)
+
+    def _env(self, namespace, **variables):
+        """An `env` command that passes on nothing of the caller's environment."""
+        own = [
+            self.folder / path for path in ["bin", "tools/debian/usr/bin", "tools/debian/usr/sbin"]
+        ]
+        path = [*own, self.folder / "tools/conda/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"]
+        variables |= {
+            "PATH": ":".join(map(str, path)),
+            "HOME": self.folder,
+            "KUBECONFIG": self._kubeconfig(namespace),
+            # Host names then resolve as in a pod of that namespace.
+            "LOCALDOMAIN": f"{namespace}.svc.cluster.local svc.cluster.local cluster.local",
+        }
+        assignments = [f"{name}={value}" for name, value in variables.items()]
+        return ["env", "--ignore-environment", f"--chdir={self.folder}", *assignments]
+
+    def _kubeconfig(self, namespace):
+        cluster = {
+            "server": "https://10.0.0.254:6443",
+            "certificate-authority": str(self.folder / "certificates/apiserver.crt"),
+        }
+        context = {"cluster": "test", "user": "test", "namespace": namespace}
+        config = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": "test", "cluster": cluster}],
+            "users": [{"name": "test", "user": {"token": self._token}}],
+            "contexts": [{"name": "test", "context": context}],
+            "current-context": "test",
+        }
+
+        path = self.folder / f"{namespace}.kubeconfig"
+        if not path.exists():
+            path.write_text(json.dumps(config))
+        return path
+
+
+def child_of(pid):
+    """Waits until `nsenter` or `unshare` has forked."""
+
+    def find():
+        if Path(f"/proc/{pid}/comm").read_text().strip() not in ["nsenter", "unshare"]:
+            return None
+        return subprocess.run(["pgrep", "-P", str(pid)], capture_output=True).stdout
+
+    return int(until(find, f"process {pid} has a child"))

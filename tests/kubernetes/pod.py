@@ -33,7 +33,6 @@ class Pod:
         folders of the persistent volumes."""
         self.name = name
         self.address = next(ADDRESSES)
-        self.grace_period = spec["terminationGracePeriodSeconds"]
 
         volumes = {name: (folder, True) for name, folder in claimed.items()}
         for volume in spec["volumes"]:

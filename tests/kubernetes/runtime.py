@@ -1,4 +1,4 @@
-"""Stands in for the container runtime and for cluster DNS.
+"""Stands in for the container runtime and for cluster DNS, in the quick tests of the scripts.
 
 A container is a bubblewrap sandbox with this machine's /usr in place of an image. It has no
 privileges, a read-only root, and only the volumes that it is given. All containers share the
@@ -47,6 +47,11 @@ class Runtime:
         staged = self._etc / "hosts.new"
         staged.write_text("".join(f"{address} {name}\n" for name, address in addresses.items()))
         staged.replace(self._etc / "hosts")
+
+    def client_command(self, variables):
+        # A stopped pod's address refuses connections here, so only a busy machine makes them slow.
+        patient = {"QUORUMLOCK_CONNECT_TIMEOUT": "30s"}
+        return [*self.sandbox("quorumlock", variables | patient), "quorumlock"]
 
     def sandbox(self, image, variables, mounts=(), user=65532):
         """The start of a command line. A mount is `(folder, path, is_writable)`."""

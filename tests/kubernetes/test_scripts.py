@@ -56,9 +56,8 @@ def wait_for_log(container, text):
     until(lambda: text in container.log(), f"the log has {text!r}")
 
 
-def assert_stays_unready_quietly(pod):
+def wait_for_attempts(pod):
     """Waits for two further attempts of the sidecar, each of which ends with a `sleep`."""
-    log = pod.sidecar.log()
     pauses = set()
 
     def has_tried_again():
@@ -66,6 +65,11 @@ def assert_stays_unready_quietly(pod):
         return len(pauses) >= 3
 
     until(has_tried_again, "the sidecar has tried again")
+
+
+def assert_stays_unready_quietly(pod):
+    log = pod.sidecar.log()
+    wait_for_attempts(pod)
     assert pod.sidecar.log() == log
     assert not pod.is_ready()
 
@@ -124,6 +128,23 @@ def test_a_new_deployment_waits_for_its_last_master(manifests, masters, deploy):
     # By now a repair would have admitted these two, as masters that have lost their data.
     until(lambda: info(second)["uptime_in_seconds"] > 4, "a quarantine would be over")
     assert deploy("2s").token("first") == 1
+
+
+@pytest.mark.wide
+def test_a_new_deployment_waits_if_only_the_repair_misses_a_master(manifests, masters, deploy):
+    # As when two DNS caches disagree: the sidecar's check reaches all three, but its repair cannot.
+    manifests.override('quorumlock() { [ "$1" = status ] || command quorumlock "$@"; }')
+    manifests.set_max_ttl("2s")
+    first, second = masters.start("locks-0"), masters.start("locks-1")
+
+    wait_for_log(second.server, "Ready to accept")
+    until(lambda: info(second)["uptime_in_seconds"] > 4, "a quarantine would be over")
+    wait_for_log(first.sidecar, "the repair failed")
+    wait_for_attempts(first)
+    assert not first.is_ready()
+
+    client = deploy("2s")
+    assert (client.token("first"), client.job("due")) == (1, "ran")
 
 
 @pytest.mark.wide

@@ -1,0 +1,8 @@
+# The tests create its volumes.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: folders
+  annotations: {storageclass.kubernetes.io/is-default-class: "true"}
+provisioner: kubernetes.io/no-provisioner
+volumeBindingMode: WaitForFirstConsumer
