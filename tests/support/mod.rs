@@ -1,6 +1,8 @@
 //! Helpers shared by the library's integration tests.
 #![allow(dead_code, reason = "each test binary uses a subset")]
 
+pub(crate) mod netns;
+
 use quorumlock::{Membership, Redlock};
 use quorumlock_masters::{Flavour, Server, ServerBuilder, Stopwatch};
 use std::process::Command;
