@@ -33,6 +33,26 @@ groups:
         annotations:
           summary: "{{ $labels.master }} is failing requests from {{ $labels.job }}"
 
+      # These two need no acquisitions. They take the maximum, since a sum would grow with the
+      # number of processes that see one harmless stall.
+      - alert: QuorumlockMasterUnreachable
+        expr: |
+          max by (job, master) (increase(quorumlock_master_faults_total{kind="connect"}[2m])) > 5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} cannot connect to {{ $labels.master }}"
+
+      # The client counts this kind only once the fault has lasted.
+      - alert: QuorumlockMasterErratic
+        expr: |
+          max by (job, master) (increase(quorumlock_master_faults_total{kind="erratic"}[5m])) > 2
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.master }} keeps answering {{ $labels.job }} late while other masters are prompt"
+
       # increase() misses the first sample of a new counter; the second half catches it.
       - alert: QuorumlockLockLost
         expr: |

@@ -72,6 +72,12 @@ impl Redlock {
         self.core().telemetry.take_notices()
     }
 
+    /// Whether the master with this index is erratic, for Python's log. `tracing` gets each change.
+    #[doc(hidden)]
+    pub fn is_erratic(&self, master: usize) -> bool {
+        self.core().telemetry.erratic_masters().contains(master)
+    }
+
     /// Returns each master's last known admission state, in list order.
     ///
     /// With [`Restarts::Off`], every master is `Unwatched`.

@@ -11,7 +11,7 @@
 //! 3. A reply is overdue only if this process has seen it missing. Its own pause says nothing about
 //!    the masters that had a request under way.
 
-use super::{Members, Moment, quorum_of};
+use super::{Members, Moment, Timing, quorum_of};
 use std::time::Duration;
 
 /// A round trip below this costs a hand-over little, and is common on a busy host.
@@ -93,6 +93,25 @@ impl Latency {
         let previous = self.overdue_at.replace(now);
         if previous.is_some_and(|previous| sent_at.since(previous) < MEMORY) {
             self.erratic_until = Some(now.plus(MEMORY));
+        }
+    }
+
+    pub(crate) fn is_overdue(&self) -> bool {
+        matches!(self.wait, Wait::Overdue)
+    }
+
+    /// Classifies the awaited reply, before it is passed to [`handle_reply`](Self::handle_reply).
+    pub(crate) fn timing(&self, took: Duration) -> Timing {
+        let margin = OVERDUE_AFTER / 2;
+        if took < self.shortest().saturating_mul(2).saturating_add(margin) {
+            return Timing::Prompt;
+        }
+
+        // After a move to a longer route, the shortest round trip takes several replies to follow.
+        let is_steady = self.count == 0 || took.abs_diff(self.latest()) < margin;
+        match self.is_overdue() && !is_steady {
+            true => Timing::Overdue,
+            false => Timing::Delayed,
         }
     }
 

@@ -54,6 +54,8 @@ mod loss;
 mod members;
 mod moment;
 mod period;
+#[cfg(feature = "client")]
+mod punctuality;
 mod readers;
 mod release;
 mod rival;
@@ -144,6 +146,8 @@ pub(crate) use period::EARLY_START;
 pub(crate) use period::PeriodStart;
 #[cfg(feature = "client")]
 pub(crate) use period::{PeriodStep, next_period_start, witness_since};
+#[cfg(feature = "client")]
+pub(crate) use punctuality::{Punctuality, Timing};
 #[cfg(feature = "client")]
 pub(crate) use readers::holder_of;
 #[cfg(feature = "client")]

@@ -165,6 +165,16 @@ pub(super) enum Event {
     },
     /// A master has started failing, or has recovered if there is no fault.
     Health { master: usize, fault: Option<Fault> },
+    /// A connect has failed or a reply was overdue, whether or not a caller noticed.
+    #[cfg_attr(
+        not(feature = "metrics"),
+        expect(dead_code, reason = "it is counted, but too frequent to log")
+    )]
+    MasterFault { master: usize, kind: &'static str },
+    /// A master's replies keep being overdue while the others are prompt.
+    Erratic { master: usize },
+    /// Its replies are prompt again.
+    NoLongerErratic { master: usize },
     /// No quorum has acknowledged a release.
     UnconfirmedRelease {
         subject: Subject,

@@ -2,13 +2,16 @@
 //!
 //! A master fails while it cannot be reached, or while it rejects acquisitions. The two are tracked
 //! apart, since a master that is out of memory or read-only accepts new connections.
+//!
+//! It also reports the faults that a quorum hides from callers: failed connects and overdue replies.
 
 use super::Telemetry;
 use super::event::{Event, Level};
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{ErrorClass, Moment};
+use crate::quorum::{ErrorClass, Members, Moment};
 use crate::sys::clock;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A success this soon after a rejection is no recovery: the master may reject only some keys.
@@ -18,9 +21,16 @@ pub(crate) struct MasterHealth {
     telemetry: Arc<Telemetry>,
     master: usize,
     unreachable: bool,
+    erratic: bool,
     rejected_at: Option<Moment>,
     /// The class of the failure that was reported, until the recovery is.
     reported: Option<ErrorClass>,
+}
+
+impl Telemetry {
+    pub(crate) fn erratic_masters(&self) -> Members {
+        Members::from_bits(self.erratic.load(Ordering::Relaxed))
+    }
 }
 
 impl MasterHealth {
@@ -29,6 +39,7 @@ impl MasterHealth {
             telemetry: Arc::clone(telemetry),
             master,
             unreachable: false,
+            erratic: false,
             rejected_at: None,
             reported: None,
         }
@@ -60,6 +71,38 @@ impl MasterHealth {
         if self.rejected_at.take_if(is_old).is_some() {
             self.report_recovery();
         }
+    }
+
+    /// Reports the judgement if it has changed.
+    pub(crate) fn set_erratic(&mut self, erratic: bool) {
+        if std::mem::replace(&mut self.erratic, erratic) == erratic {
+            return;
+        }
+
+        let master = self.master;
+        let bit = Members::from_iter([master]).to_bits();
+        self.telemetry.erratic.fetch_xor(bit, Ordering::Relaxed);
+
+        let (level, event) = match erratic {
+            true => (Level::Warning, Event::Erratic { master }),
+            false => (Level::Info, Event::NoLongerErratic { master }),
+        };
+        self.telemetry.record(level, || event);
+    }
+
+    pub(crate) fn count_failed_connect(&self) {
+        self.count("connect");
+    }
+
+    /// The label carries the judgement, which an alert could not derive from a rate.
+    pub(crate) fn count_overdue(&self) {
+        self.count(if self.erratic { "erratic" } else { "overdue" });
+    }
+
+    fn count(&self, kind: &'static str) {
+        let master = self.master;
+        self.telemetry
+            .record(Level::Debug, || Event::MasterFault { master, kind });
     }
 
     /// A permanent fault is reported even after a transient one, because it needs an operator.

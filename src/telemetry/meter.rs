@@ -41,6 +41,7 @@ const ATTEMPTS: &str = "quorumlock_attempts_total";
 const SPLIT_VOTES: &str = "quorumlock_split_votes_total";
 const VOTES: &str = "quorumlock_votes_total";
 const FAULTS: &str = "quorumlock_faults_total";
+const MASTER_FAULTS: &str = "quorumlock_master_faults_total";
 const HELD_SECONDS: &str = "quorumlock_held_seconds";
 const HELD_TTL_RATIO: &str = "quorumlock_held_ttl_ratio";
 const EXTENSIONS: &str = "quorumlock_extensions_total";
@@ -51,7 +52,7 @@ const FENCES_MAY_REPEAT: &str = "quorumlock_fences_may_repeat_total";
 const EVENTS_DROPPED: &str = "quorumlock_events_dropped_total";
 
 /// Every metric and its description. Keep in sync with docs/observability.md.
-const METRICS: [(&str, Kind, Unit, &str); 14] = [
+const METRICS: [(&str, Kind, Unit, &str); 15] = [
     (
         ACQUISITIONS,
         Kind::Counter,
@@ -87,6 +88,12 @@ const METRICS: [(&str, Kind, Unit, &str); 14] = [
         Kind::Counter,
         Unit::Count,
         "Failed votes, by master and fault.",
+    ),
+    (
+        MASTER_FAULTS,
+        Kind::Counter,
+        Unit::Count,
+        "Failed connects and overdue replies, by master and kind.",
     ),
     (
         HELD_SECONDS,
@@ -205,11 +212,14 @@ impl Meter {
             Event::MayRepeat { .. } => {
                 each_version!(facade::counter!(FENCES_MAY_REPEAT).increment(1));
             }
+            Event::MasterFault { master, kind } => count_fault(&name(addresses, *master), kind),
             // Other metrics cover these, or they are useless without the resource name.
             Event::HeldLong { .. }
             | Event::SelfWait { .. }
             | Event::LongWait { .. }
             | Event::Health { .. }
+            | Event::Erratic { .. }
+            | Event::NoLongerErratic { .. }
             | Event::Notice(_)
             | Event::UnconfirmedRelease { .. } => {}
         }
@@ -277,6 +287,13 @@ impl Meter {
 /// Counts events dropped by the full queue.
 pub(super) fn dropped(events: u64) {
     each_version!(facade::counter!(EVENTS_DROPPED).increment(events));
+}
+
+fn count_fault(master: &Arc<str>, kind: &'static str) {
+    each_version!(
+        facade::counter!(MASTER_FAULTS, "master" => Arc::clone(master), "kind" => kind)
+            .increment(1)
+    );
 }
 
 fn name(addresses: &[Arc<str>], index: usize) -> Arc<str> {

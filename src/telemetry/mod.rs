@@ -48,6 +48,8 @@ pub(crate) struct Telemetry {
     not_acquired: AtomicU64,
     lost: AtomicU64,
     next_lock_id: AtomicU64,
+    /// A bit for each master that is reported as erratic.
+    erratic: AtomicU64,
     process: u32,
     notices: Mutex<notices::Notices>,
     #[cfg(any(feature = "tracing", feature = "metrics"))]
@@ -68,6 +70,7 @@ impl Telemetry {
             not_acquired: AtomicU64::new(0),
             lost: AtomicU64::new(0),
             next_lock_id: AtomicU64::new(0),
+            erratic: AtomicU64::new(0),
             process: std::process::id(),
             notices: Mutex::default(),
             #[cfg(any(feature = "tracing", feature = "metrics"))]

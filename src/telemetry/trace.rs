@@ -127,6 +127,15 @@ pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
         } => parent.emit(|id| long_wait(names, *waited, refusal.as_ref(), id)),
         Event::Notice(text) => warn!(target: TARGET, parent: ROOT, "{text}"),
         Event::Health { master, fault } => health(&addresses[*master], fault.as_ref()),
+        Event::MasterFault { .. } => {}
+        Event::Erratic { master } => {
+            let master = &*addresses[*master];
+            warn!(target: TARGET, parent: ROOT, master, "master is erratic: its replies keep being late while other masters are prompt; check it for stalls and packet loss");
+        }
+        Event::NoLongerErratic { master } => {
+            let master = &*addresses[*master];
+            info!(target: TARGET, parent: ROOT, master, "master is no longer erratic");
+        }
         Event::UnconfirmedRelease { subject, answers } => {
             let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
             let answers = one_line(answers);

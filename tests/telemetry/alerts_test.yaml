@@ -90,3 +90,34 @@ tests:
           - exp_labels: {job: pay, severity: info}
             exp_annotations:
               summary: "the p99 hold time of pay exceeds half of the TTL"
+  - name: a is dead, b restarts, c is erratic for a while, and d forks in front of two processes
+    interval: 1m
+    input_series:
+      - series: 'quorumlock_master_faults_total{job="pay",master="a",kind="connect"}'
+        values: '0+50x30'
+      - series: 'quorumlock_master_faults_total{job="pay",master="b",kind="connect"}'
+        values: '0x6 300 600x23'
+      - series: 'quorumlock_master_faults_total{job="pay",master="c",kind="erratic"}'
+        values: '0+2x10 20x20'
+      - series: 'quorumlock_master_faults_total{job="pay",master="d",kind="overdue",instance="1"}'
+        values: '0+2x30'
+      - series: 'quorumlock_master_faults_total{job="pay",master="d",kind="connect",instance="1"}'
+        values: '0+2x30'
+      - series: 'quorumlock_master_faults_total{job="pay",master="d",kind="connect",instance="2"}'
+        values: '0+2x30'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: QuorumlockMasterUnreachable
+        exp_alerts:
+          - exp_labels: {job: pay, master: a, severity: warning}
+            exp_annotations:
+              summary: "pay cannot connect to a"
+      - eval_time: 9m
+        alertname: QuorumlockMasterErratic
+        exp_alerts:
+          - exp_labels: {job: pay, master: c, severity: warning}
+            exp_annotations:
+              summary: "c keeps answering pay late while other masters are prompt"
+      - eval_time: 16m
+        alertname: QuorumlockMasterErratic
+        exp_alerts: []

@@ -12,6 +12,7 @@ mod counts;
 mod events;
 mod faulty_subscriber;
 mod health;
+mod hidden_faults;
 mod page;
 mod recorder;
 mod secrets;

@@ -18,7 +18,9 @@ use super::operations::Id;
 use crate::engine::shared::{Advisory, Claim};
 use crate::master::commands::parse::{self, Acquired};
 use crate::master::{Connected, DeleteCommand, Fault, FaultKind, Group, NotifyMode};
-use crate::quorum::{CleanupQueue, Deletion, Extension, Latency, Moment, RttEstimator, Silence};
+use crate::quorum::{
+    CleanupQueue, Deletion, Extension, Latency, Moment, Punctuality, RttEstimator, Silence, Timing,
+};
 use crate::telemetry::MasterHealth;
 use redis::Value;
 use std::collections::VecDeque;
@@ -71,6 +73,7 @@ pub(crate) struct Link {
     /// The moving average of a batch's round trip on this socket.
     rtt: RttEstimator,
     pub(super) latency: Latency,
+    pub(super) punctuality: Punctuality,
     /// Times the wait for the oldest batch in flight.
     silence: Option<Silence>,
     /// Whether the queued requests may be written.
@@ -146,6 +149,7 @@ impl Link {
             replies: VecDeque::new(),
             rtt: RttEstimator::default(),
             latency: Latency::default(),
+            punctuality: Punctuality::default(),
             silence: None,
             flushing: false,
             wake: false,
@@ -377,7 +381,11 @@ impl Link {
     ) -> Option<Fault> {
         let sent = self.in_flight.pop_front()?;
         let took = now.since(sent.sent_at);
+        let timing = self.latency.timing(took);
         self.latency.handle_reply(sent.sent_at, now);
+        self.punctuality
+            .handle_end_of_wait(timing, sent.sent_at, now);
+        self.health.set_erratic(self.punctuality.is_erratic());
 
         // The reply that ends a stall is no sample of the usual round trip.
         match self.status {
@@ -445,6 +453,7 @@ impl Link {
 
     /// A second socket, opened because this one is silent, has failed.
     pub(crate) fn handle_reopen_failure(&mut self, fault: Fault) {
+        self.health.count_failed_connect();
         self.reopen_fault = Some(fault).filter(Fault::is_server_answer);
     }
 
@@ -452,7 +461,10 @@ impl Link {
     pub(crate) fn set_status(&mut self, status: Status, now: Moment) {
         match &status {
             Status::Up => self.health.handle_reachable(),
-            Status::Down(fault) => self.health.handle_unreachable(fault),
+            Status::Down(fault) => {
+                self.health.count_failed_connect();
+                self.health.handle_unreachable(fault);
+            }
             Status::Starting | Status::Stalled | Status::Reconnecting(_) => {}
         }
 
@@ -471,6 +483,10 @@ impl Link {
             self.disconnected_at = now;
         }
         if let Some(oldest) = self.in_flight.front() {
+            if self.latency.is_overdue() {
+                self.punctuality
+                    .handle_end_of_wait(Timing::Overdue, oldest.sent_at, now);
+            }
             self.latency.handle_end_of_wait(oldest.sent_at, now);
         }
 

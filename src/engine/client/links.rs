@@ -6,7 +6,7 @@ use super::{Link, Voter};
 use crate::answer::Answer;
 use crate::engine::shared::{Advisory, Settings};
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{Members, Moment, Slowness, Verdict, probe_master};
+use crate::quorum::{Members, Moment, Punctuality, Slowness, Verdict, probe_master};
 use crate::telemetry::{MasterHealth, Telemetry};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -156,6 +156,27 @@ impl Links {
     /// The masters whose votes are not worth waiting for.
     pub(super) fn slow_voters(&self, now: Moment) -> Members {
         self.slowness(self.usable(now), now).slow
+    }
+
+    /// Reports the replies that were overdue while the other masters were prompt.
+    pub(super) fn report_overdue(&mut self, now: Moment) {
+        for master in 0..self.len() {
+            let Some(sent_at) = self[master].punctuality.poll_unjudged() else {
+                continue;
+            };
+
+            // A master that hangs is always overdue, and must not hide the stalls of another.
+            let others = self
+                .iter()
+                .filter(|link| link.index != master && link.is_responsive())
+                .map(|link| (&link.punctuality, link.latency.is_overdue()));
+            if Punctuality::were_prompt(others, sent_at, now) {
+                let link = &mut self[master];
+                link.punctuality.handle_overdue(now);
+                link.health.set_erratic(link.punctuality.is_erratic());
+                link.health.count_overdue();
+            }
+        }
     }
 
     /// Whether a quorum may vote, but too few of them have lately answered within `timeout`.

@@ -247,6 +247,7 @@ impl Client {
     /// Applies the replies that have arrived, announces losses, and starts the work that the masters can now take.
     pub(super) fn advance(&mut self, now: Moment) {
         self.deliver(now);
+        self.cx.links.report_overdue(now);
 
         // The watchdog goes before the gate, so that new work cannot take the capacity that held
         // locks need.

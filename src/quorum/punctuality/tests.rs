@@ -1,0 +1,160 @@
+use super::Timing::{Delayed, Overdue, Prompt};
+use super::*;
+use crate::quorum::Latency;
+
+fn at(seconds: u64) -> Moment {
+    Moment::ZERO.plus(Duration::from_secs(seconds))
+}
+
+/// The seconds of an hour in which the judgement changes, with a request every `interval` seconds.
+fn changes(interval: usize, is_overdue: impl Fn(u64) -> bool) -> Vec<u64> {
+    let mut master = Punctuality::default();
+    let changes = (0..3_600).step_by(interval).filter(|second| {
+        let now = at(*second);
+        let was_erratic = master.is_erratic();
+        match is_overdue(*second) {
+            true => master.handle_overdue(now),
+            false => master.handle_end_of_wait(Prompt, now, now),
+        }
+        master.is_erratic() != was_erratic
+    });
+    changes.collect()
+}
+
+#[test]
+fn lasting_stalls_are_reported_once_at_any_request_rate() {
+    let stalls = |second| second <= 600 && second % 3 == 0;
+    assert_eq!(changes(1, stalls), [57, 656]);
+    assert_eq!(changes(5, stalls), [60, 670]);
+    assert_eq!(changes(10, stalls), [60, 740]);
+    assert_eq!(changes(20, stalls), [120, 880]);
+}
+
+#[test]
+fn stalls_for_less_than_a_minute_are_not_reported() {
+    assert!(changes(1, |second| second % 100 < 45).is_empty());
+}
+
+#[test]
+fn a_fork_each_minute_is_not_reported_even_if_each_delays_a_request() {
+    for interval in [1, 5, 10] {
+        assert!(changes(interval, |second| second % 60 == 0).is_empty());
+    }
+}
+
+#[test]
+fn forks_do_not_prevent_a_busy_clients_report_of_the_recovery() {
+    let is_overdue = |second| second <= 120 || second % 60 == 0;
+    assert_eq!(changes(1, is_overdue), [55, 176]);
+}
+
+#[test]
+fn overdue_replies_after_long_idle_times_are_unrelated() {
+    assert!(changes(120, |_| true).is_empty());
+}
+
+#[test]
+fn a_lucky_run_of_extensions_does_not_repeat_the_report() {
+    assert_eq!(changes(10, |second| !(100..210).contains(&second)), [60]);
+}
+
+#[test]
+fn the_gaps_between_a_busy_clients_retransmission_timeouts_are_bridged() {
+    assert_eq!(changes(1, |second| second % 15 == 0), [60]);
+    assert!(changes(1, |second| second % 30 == 0).is_empty());
+}
+
+#[test]
+fn a_master_stays_erratic_when_the_others_become_late_too() {
+    let mut master = Punctuality::default();
+    (0..60).for_each(|second| master.handle_overdue(at(second)));
+    for second in 60..600 {
+        let timing = if second % 3 == 0 { Overdue } else { Prompt };
+        master.handle_end_of_wait(timing, at(second), at(second));
+    }
+    assert!(master.is_erratic());
+}
+
+#[test]
+fn a_busy_host_does_not_join_forks_into_a_streak() {
+    let mut master = Punctuality::default();
+    for second in (0..600).step_by(10) {
+        match second % 60 {
+            0 => master.handle_overdue(at(second)),
+            _ => master.handle_end_of_wait(Delayed, at(second), at(second)),
+        }
+        assert!(!master.is_erratic());
+    }
+}
+
+#[test]
+fn only_an_overdue_wait_is_judged_and_only_once() {
+    for (timing, expected) in [(Prompt, None), (Delayed, None), (Overdue, Some(at(1)))] {
+        let mut master = Punctuality::default();
+        master.handle_end_of_wait(timing, at(1), at(2));
+        assert_eq!(master.poll_unjudged(), expected);
+        assert_eq!(master.poll_unjudged(), None);
+    }
+}
+
+#[test]
+fn a_master_is_blamed_only_if_more_of_the_others_were_prompt_than_delayed() {
+    let after = |replies: &[(Timing, u64, u64)]| {
+        let mut master = Punctuality::default();
+        for (timing, sent, answered) in replies {
+            master.handle_end_of_wait(*timing, at(*sent), at(*answered));
+        }
+        master
+    };
+    let prompt = (&after(&[(Delayed, 0, 9), (Prompt, 10, 10)]), false);
+    let briefly_delayed = (&after(&[(Delayed, 10, 11), (Delayed, 18, 19)]), false);
+    let delayed = (
+        &after(&[(Delayed, 10, 14), (Delayed, 13, 16), (Prompt, 17, 17)]),
+        false,
+    );
+    let overdue = (&after(&[(Overdue, 10, 20)]), false);
+    let still_overdue = (prompt.0, true);
+    let not_asked = (&after(&[(Prompt, 9, 9)]), false);
+    let is_blamed = |others: &[_]| Punctuality::were_prompt(others.iter().copied(), at(10), at(20));
+
+    assert!(is_blamed(&[prompt, prompt]));
+    assert!(is_blamed(&[prompt, not_asked]));
+    assert!(is_blamed(&[briefly_delayed, briefly_delayed]));
+    assert!(is_blamed(&[prompt, prompt, prompt, overdue]));
+
+    assert!(!is_blamed(&[]));
+    assert!(!is_blamed(&[not_asked, not_asked]));
+    for late in [delayed, overdue, still_overdue] {
+        assert!(!is_blamed(&[prompt, late]));
+    }
+}
+
+/// The timing of each round trip but the first. A paused process runs no timers.
+fn timings(millis: &[u64], is_paused: bool) -> Vec<Timing> {
+    let mut latency = Latency::default();
+    let timings = (0..).zip(millis).map(|(second, millis)| {
+        let sent_at = at(second);
+        let now = sent_at.plus(Duration::from_millis(*millis));
+        latency.begin_wait(sent_at);
+        while !is_paused && latency.poll_timeout() < now {
+            latency.handle_time(latency.poll_timeout());
+        }
+
+        let timing = latency.timing(now.since(sent_at));
+        latency.handle_reply(sent_at, now);
+        timing
+    });
+    Vec::from_iter(timings).split_off(1)
+}
+
+#[test]
+fn distance_is_overdue_only_when_it_changes() {
+    assert_eq!(timings(&[300, 320, 400], false), [Prompt, Prompt]);
+    assert_eq!(timings(&[1, 300, 320], false), [Overdue, Delayed]);
+    assert_eq!(timings(&[1, 300, 800], false), [Overdue, Overdue]);
+}
+
+#[test]
+fn a_pause_of_this_process_is_only_a_delay() {
+    assert_eq!(timings(&[1, 900, 1], true), [Delayed, Prompt]);
+}
