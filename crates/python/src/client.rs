@@ -132,16 +132,11 @@ impl Client {
         let Locks::Redlock(redlock) = self.connected()? else {
             return None;
         };
-        let fault = |master: &MasterStatus| match master.state() {
-            // Reading may be forbidden where locking is not.
-            KeyState::Failed(fault) if fault.kind() != FaultKind::NoPermission => {
-                (master.address().to_owned(), Some(with_arguments(&fault)))
-            }
-            _ => (master.address().to_owned(), None),
-        };
         Some(Operation::new(async move {
             let status = redlock.status_all([resource]).await?.remove(0);
-            Ok(status.masters().iter().map(fault).collect::<Vec<_>>())
+            let entry =
+                |master: &MasterStatus| (master.address().to_owned(), fault_of(master, &redlock));
+            Ok(status.masters().iter().map(entry).collect::<Vec<_>>())
         }))
     }
 
@@ -294,6 +289,20 @@ impl Client {
             fault(masters, master);
             Ok(())
         })
+    }
+}
+
+/// Why the log calls this master failing, if it does.
+fn fault_of(master: &MasterStatus, redlock: &Redlock) -> Option<String> {
+    const ERRATIC: &str = "erratic: its replies keep being late while other masters are prompt; \
+        check it for stalls and packet loss";
+    match master.state() {
+        // Reading may be forbidden where locking is not.
+        KeyState::Failed(fault) if fault.kind() != FaultKind::NoPermission => {
+            Some(with_arguments(&fault))
+        }
+        _ if redlock.is_erratic(master.index()) => Some(ERRATIC.to_owned()),
+        _ => None,
     }
 }
 
