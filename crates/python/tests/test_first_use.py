@@ -138,3 +138,17 @@ def test_no_first_call_releases_the_gil(program, urls):
         redlock.close()
     """
     program(code, urls, WATCH).finish()
+
+
+def test_resolver_is_loaded_before_the_first_fork_that_follows_a_use(program):
+    audit = """
+import sys
+sys.addaudithook(lambda event, _: event == "socket.gethostbyname" and print("loaded"))
+"""
+    code = """
+        for _ in range(3):
+            os.waitpid(os.fork() or os._exit(0), 0)
+            print("forked")
+            redlock.status(key)
+    """
+    program(code, before=audit).finish("forked\nloaded\nforked\nforked\n")

@@ -1,6 +1,10 @@
-"""The lifetime of a native client: closing it, and interpreter exit."""
+"""The lifetime of a native client: closing it, forks, and interpreter exit."""
 
+import _socket
 import atexit
+import contextlib
+import os
+import sys
 import weakref
 from datetime import timedelta
 from typing import TypeVar
@@ -19,6 +23,8 @@ _EXIT_SECONDS = 0.5
 
 class Connection:
     """Shared by a `Redlock` and its locks."""
+
+    was_used = False
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
@@ -50,6 +56,7 @@ class Connection:
             return self.replacements[-1].client
         if self._closed:
             raise Closed("the client was closed")
+        self.was_used = True
         return self._client
 
     def wait(self, operation: _native.Operation[T]) -> T:
@@ -98,6 +105,29 @@ class Connection:
 
 
 _connections = weakref.WeakValueDictionary[int, Connection]()
+
+
+def _load_resolver() -> None:
+    """Finishes glibc's first read of resolv.conf and nsswitch.conf, whose locks a child inherits.
+
+    A native thread may be in that read once a client was used. Until then it must not happen, since
+    it fixes variables such as `RES_OPTIONS` for the whole process.
+    """
+    global _is_resolver_loaded
+    connections = (reference() for reference in _connections.valuerefs())
+    if _is_resolver_loaded or not any(each and each.was_used for each in connections):
+        return
+
+    # Neither call asks DNS, and gevent leaves `_socket` alone. An audit hook may raise anything.
+    with contextlib.suppress(Exception):
+        _socket.gethostbyname_ex("127.0.0.1")
+        _socket.getprotobyname("tcp")
+    _is_resolver_loaded = True
+
+
+_is_resolver_loaded = False
+if sys.platform == "linux":
+    os.register_at_fork(before=_load_resolver)
 
 
 @atexit.register
