@@ -7,7 +7,7 @@ use crate::guard::Guard;
 use crate::hints::with_arguments;
 use crate::holder::{Holder, Observer};
 use crate::operation::Operation;
-use crate::process::{ProcessLocal, locked};
+use crate::process::{ProcessLocal, locked, refresh_id};
 use crate::request::Request;
 use crate::settings::Settings;
 use crate::status;
@@ -20,7 +20,7 @@ use quorumlock::{
 };
 use std::future::{Ready, ready};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// A firewall may have dropped the idle socket. `compat` then reads the server itself.
@@ -194,7 +194,7 @@ impl Client {
 
     /// Closes this process's connection, if there is one. A later call connects again.
     fn close(&self, at_most: Duration) -> Option<Operation> {
-        let mut current = std::mem::replace(&mut *locked(&self.connection), ProcessLocal::EMPTY);
+        let mut current = std::mem::replace(&mut *self.current(), ProcessLocal::EMPTY);
         let connection = current.get()?.clone();
         Some(Operation::new(async move {
             if let Ok(Ok((locks, _))) = tokio::time::timeout(at_most, connection).await {
@@ -223,9 +223,15 @@ impl Client {
 }
 
 impl Client {
+    /// Every use of the client starts here, so none can get a parent's connection.
+    fn current(&self) -> MutexGuard<'_, ProcessLocal<Connection>> {
+        refresh_id();
+        locked(&self.connection)
+    }
+
     /// This process's connection. A failed one is replaced.
     fn connection(&self) -> Connection {
-        let mut current = locked(&self.connection);
+        let mut current = self.current();
         if let Some(connection) = current.get()
             && !matches!(connection.peek(), Some(Err(_)))
         {
@@ -245,7 +251,7 @@ impl Client {
     }
 
     fn connected(&self) -> Option<Locks> {
-        let mut current = locked(&self.connection);
+        let mut current = self.current();
         let (locks, _) = current.get()?.peek()?.as_ref().ok()?;
         Some(locks.clone())
     }

@@ -183,3 +183,15 @@ async def test_every_task_of_a_crowd_reports_an_outage(memory, key):
             await memory.lock(key, wait=0).acquire_async()
         await asyncio.wait([crowd], timeout=0.05)
     assert {type(error) for error in crowd.result()} == {quorumlock.NoQuorum}
+
+
+def test_wake_up_during_a_poll_is_not_lost(monkeypatch, redlock, key):
+    """Under nest_asyncio, a signal handler can run the loop at that point."""
+
+    def poll(self, operation, on_progress):
+        ready = operation.poll(quorumlock._native.Notifier(), 0)
+        on_progress()
+        return ready
+
+    monkeypatch.setattr(quorumlock._wait._LoopDispatcher, "poll", poll)
+    asyncio.run(asyncio.wait_for(redlock.lock(key).acquire_async(), 20)).release()

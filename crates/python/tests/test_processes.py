@@ -51,6 +51,19 @@ def test_children_use_the_client_and_leave_the_parents_lock(program, urls, fork)
     program(code, urls).finish("[0, 0, 0] True\n")
 
 
+def test_child_of_a_fork_without_handlers_gets_no_connection_of_its_parent(program):
+    """The child only looks, since it may have inherited one of malloc's locks."""
+    program("""
+        import ctypes
+        redlock.lock(key).acquire().release()
+        sys.setswitchinterval(60)  # No thread of the parent may be asking for the GIL.
+        time.sleep(0.05)
+        if ctypes.PyDLL(None)._Fork() == 0:
+            os._exit(redlock.stats().acquired)
+        print(os.wait()[1], redlock.stats().acquired)
+    """).finish("0 1\n")
+
+
 def test_fork_while_other_threads_lock(program):
     program("""
         def churn():
