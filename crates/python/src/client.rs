@@ -127,15 +127,18 @@ impl Client {
         ))
     }
 
-    /// Reads a resource to find each master's address and fault. It opens no connection.
+    /// Reads a resource to find each master's address, its fault, and whether it is erratic.
+    /// It opens no connection.
     fn faults(&self, resource: Vec<u8>) -> Option<Operation> {
         let Locks::Redlock(redlock) = self.connected()? else {
             return None;
         };
         Some(Operation::new(async move {
             let status = redlock.status_all([resource]).await?.remove(0);
-            let entry =
-                |master: &MasterStatus| (master.address().to_owned(), fault_of(master, &redlock));
+            let entry = |master: &MasterStatus| {
+                let is_erratic = redlock.is_erratic(master.index());
+                (master.address().to_owned(), fault_of(master), is_erratic)
+            };
             Ok(status.masters().iter().map(entry).collect::<Vec<_>>())
         }))
     }
@@ -293,15 +296,12 @@ impl Client {
 }
 
 /// Why the log calls this master failing, if it does.
-fn fault_of(master: &MasterStatus, redlock: &Redlock) -> Option<String> {
-    const ERRATIC: &str = "erratic: its replies keep being late while other masters are prompt; \
-        check it for stalls and packet loss";
+fn fault_of(master: &MasterStatus) -> Option<String> {
     match master.state() {
         // Reading may be forbidden where locking is not.
         KeyState::Failed(fault) if fault.kind() != FaultKind::NoPermission => {
             Some(with_arguments(&fault))
         }
-        _ if redlock.is_erratic(master.index()) => Some(ERRATIC.to_owned()),
         _ => None,
     }
 }

@@ -25,7 +25,7 @@ def stall(master, seconds: int) -> None:
 
 
 @pytest.mark.wide
-@pytest.mark.timeout(240)
+@pytest.mark.timeout(300)
 def test_erratic_master_is_logged_once_and_run_prints_nothing(key, logged, caplog, command):
     with contextlib.ExitStack() as stack:
         masters = stack.enter_context(servers.masters(3))
@@ -47,6 +47,24 @@ def test_erratic_master_is_logged_once_and_run_prints_nothing(key, logged, caplo
         # A recovery is not announced after only a few prompt replies.
         assert sum("erratic" in message for message in caplog.messages) == 1
         caplog.clear()
+        time.sleep(60)
+        assert not any("erratic" in message for message in caplog.messages)
         time.sleep(40)
-        assert not any(address in message for message in caplog.messages)
-        assert logged(address, "has recovered").levelname == "INFO"
+        assert logged(address, "no longer erratic").levelname == "INFO"
+
+
+@pytest.mark.wide
+@pytest.mark.timeout(240)
+def test_death_of_an_erratic_master_is_logged(key, logged, caplog):
+    with (
+        servers.masters(3) as masters,
+        Redlock([master.url for master in masters]) as redlock,
+        redlock.lock(key, ttl=6),
+    ):
+        stall(masters[0], 90)
+        address = f"127.0.0.1:{masters[0].port}"
+        logged(address, "erratic")
+
+        caplog.clear()
+        os.kill(masters[0].pid, signal.SIGKILL)
+        assert logged(address, "is failing").levelname == "WARNING"

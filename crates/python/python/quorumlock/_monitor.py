@@ -33,11 +33,12 @@ PROBE_SECONDS = 10.0
 
 
 class Health:
-    """Logs when the masters of one client fail and recover."""
+    """Logs when the masters of one client fail, become erratic, and recover."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._faults: dict[str, str | None] = {}
+        self._erratic: dict[str, bool] = {}
         self._due = 0.0
 
     def stop_probing(self) -> None:
@@ -48,13 +49,24 @@ class Health:
             self._due = now + PROBE_SECONDS
             monitor.when_ready(reading, self._report)
 
-    def _report(self, masters: list[tuple[str, str | None]] | None, _: object) -> None:
-        for address, fault in masters or ():
+    def _report(self, masters: list[tuple[str, str | None, bool]] | None, _: object) -> None:
+        for address, fault, is_erratic in masters or ():
             if fault and not self._faults.get(address):
                 log.warning("master %s is failing: %s", address, fault)
             elif not fault and self._faults.get(address):
                 log.info("master %s has recovered", address)
             self._faults[address] = fault
+
+            # This is tracked apart, since an erratic master can still fail outright.
+            if is_erratic and not self._erratic.get(address):
+                log.warning(
+                    "master %s is erratic: its replies keep being late while other masters are "
+                    "prompt; check it for stalls and packet loss",
+                    address,
+                )
+            elif not is_erratic and self._erratic.get(address):
+                log.info("master %s is no longer erratic", address)
+            self._erratic[address] = is_erratic
 
 
 @dataclass(slots=True)
