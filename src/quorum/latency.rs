@@ -11,7 +11,7 @@
 //! 3. A reply is overdue only if this process has seen it missing. Its own pause says nothing about
 //!    the masters that had a request under way.
 
-use super::{Members, Moment, Timing, quorum_of};
+use super::{Members, Moment, quorum_of};
 use std::time::Duration;
 
 /// A round trip below this costs a hand-over little, and is common on a busy host.
@@ -19,7 +19,7 @@ const NEAR: Duration = Duration::from_millis(5);
 const SAMPLES: usize = 8;
 /// A reply is overdue this long after twice the shortest round trip. That is below Linux's minimum
 /// retransmission timeout, so each lost packet shows.
-const OVERDUE_AFTER: Duration = Duration::from_millis(100);
+pub(super) const OVERDUE_AFTER: Duration = Duration::from_millis(100);
 /// How long an overdue reply is remembered. It spans the gaps between a sick master's faults, and
 /// bounds the time for which handles disagree on a master that has recovered.
 const MEMORY: Duration = Duration::from_secs(10);
@@ -96,23 +96,12 @@ impl Latency {
         }
     }
 
-    pub(crate) fn is_overdue(&self) -> bool {
+    pub(super) fn is_overdue(&self) -> bool {
         matches!(self.wait, Wait::Overdue)
     }
 
-    /// Classifies the awaited reply, before it is passed to [`handle_reply`](Self::handle_reply).
-    pub(crate) fn timing(&self, took: Duration) -> Timing {
-        let margin = OVERDUE_AFTER / 2;
-        if took < self.shortest().saturating_mul(2).saturating_add(margin) {
-            return Timing::Prompt;
-        }
-
-        // After a move to a longer route, the shortest round trip takes several replies to follow.
-        let is_steady = self.count == 0 || took.abs_diff(self.latest()) < margin;
-        match self.is_overdue() && !is_steady {
-            true => Timing::Overdue,
-            false => Timing::Delayed,
-        }
+    pub(super) fn has_samples(&self) -> bool {
+        self.count > 0
     }
 
     /// Zero before the first reply.
@@ -122,7 +111,7 @@ impl Latency {
 
     /// The shortest of the latest round trips, which a busy client does not inflate. Zero before the
     /// first reply.
-    fn shortest(&self) -> Duration {
+    pub(super) fn shortest(&self) -> Duration {
         let samples = self.samples.iter().take(self.count);
         samples.min().copied().unwrap_or_default()
     }

@@ -58,6 +58,8 @@ mod period;
 mod punctuality;
 mod readers;
 mod release;
+#[cfg(feature = "client")]
+mod reply_timer;
 mod rival;
 mod rtt;
 #[cfg(feature = "client")]
@@ -150,6 +152,8 @@ pub(crate) use period::{PeriodStep, next_period_start, witness_since};
 pub(crate) use punctuality::{Punctuality, Timing};
 #[cfg(feature = "client")]
 pub(crate) use readers::holder_of;
+#[cfg(feature = "client")]
+pub(crate) use reply_timer::ReplyTimer;
 #[cfg(feature = "client")]
 pub(crate) use rival::{must_confirm, must_stay};
 #[cfg(feature = "client")]

@@ -21,8 +21,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(4);
 /// This many prompt samples in a row end a streak. With the default TTL, a leader takes as many
 /// between the most frequent snapshots of Redis's default configuration, which are a minute apart.
 const SAMPLES_TO_FORGET: u32 = 5;
-/// A streak that was reported takes more, so that a few lucky requests do not repeat the warning.
-const SAMPLES_TO_RECOVER: u32 = 14;
+/// This many prompt samples in a row are a *lull*. A streak that was reported ends after two, since
+/// random loss has single ones by chance. They may be a fork apart, or snapshots would prolong it.
+const LULL: u32 = 12;
 /// Overdue replies that are farther apart are unrelated, as when a firewall drops idle sockets.
 const MAX_GAP: Duration = Duration::from_secs(120);
 
@@ -57,11 +58,21 @@ struct Streak {
     /// The prompt samples since `latest`.
     samples: u32,
     next_sample: Moment,
+    /// Whether the previous run of prompt samples was a lull.
+    follows_lull: bool,
 }
 
 impl Streak {
     fn is_erratic(&self) -> bool {
         self.overdue >= MIN_OVERDUE && self.latest.since(self.began) >= MIN_DURATION
+    }
+
+    /// An overdue reply ends the run of prompt samples, if there is one.
+    fn restart_samples(&mut self) {
+        if self.samples > 0 {
+            self.follows_lull = self.samples >= LULL;
+            self.samples = 0;
+        }
     }
 }
 
@@ -84,7 +95,7 @@ impl Punctuality {
                 self.unjudged = Some(sent_at);
                 // A master has not recovered just because the others have become late too.
                 if let Some(streak) = self.streak.as_mut().filter(|streak| streak.is_erratic()) {
-                    streak.samples = 0;
+                    streak.restart_samples();
                 }
             }
         }
@@ -128,6 +139,7 @@ impl Punctuality {
             overdue: earlier.map_or(1, |streak| streak.overdue.saturating_add(1)),
             samples: 0,
             next_sample: now.plus(SAMPLE_INTERVAL),
+            follows_lull: earlier.is_some_and(|streak| streak.follows_lull),
         });
     }
 
@@ -150,7 +162,8 @@ impl Punctuality {
         }
 
         let needed = match streak.is_erratic() {
-            true => SAMPLES_TO_RECOVER,
+            true if streak.follows_lull => LULL,
+            true => 2 * LULL,
             false => SAMPLES_TO_FORGET,
         };
         if streak.samples >= needed {

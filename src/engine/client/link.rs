@@ -19,7 +19,8 @@ use crate::engine::shared::{Advisory, Claim};
 use crate::master::commands::parse::{self, Acquired};
 use crate::master::{Connected, DeleteCommand, Fault, FaultKind, Group, NotifyMode};
 use crate::quorum::{
-    CleanupQueue, Deletion, Extension, Latency, Moment, Punctuality, RttEstimator, Silence, Timing,
+    CleanupQueue, Deletion, Extension, Latency, Moment, Punctuality, ReplyTimer, RttEstimator,
+    Silence, Timing,
 };
 use crate::telemetry::MasterHealth;
 use redis::Value;
@@ -73,6 +74,8 @@ pub(crate) struct Link {
     /// The moving average of a batch's round trip on this socket.
     rtt: RttEstimator,
     pub(super) latency: Latency,
+    /// These two judge the master for the operator. No decision reads them.
+    pub(super) reply_timer: ReplyTimer,
     pub(super) punctuality: Punctuality,
     /// Times the wait for the oldest batch in flight.
     silence: Option<Silence>,
@@ -107,6 +110,8 @@ struct InFlight {
     max_sample: Duration,
     /// Whether an earlier batch was unanswered when this one was sent.
     overlaps: bool,
+    /// The link's backlog when this one was sent.
+    backlog: usize,
 }
 
 /// A compare-and-delete, which lives until the master acknowledges it.
@@ -149,6 +154,7 @@ impl Link {
             replies: VecDeque::new(),
             rtt: RttEstimator::default(),
             latency: Latency::default(),
+            reply_timer: ReplyTimer::default(),
             punctuality: Punctuality::default(),
             silence: None,
             flushing: false,
@@ -363,6 +369,7 @@ impl Link {
             sent_at: now,
             max_sample: Silence::max_sample(&self.rtt),
             overlaps,
+            backlog: self.backlog,
         });
         if !overlaps {
             self.expect_replies(now);
@@ -381,8 +388,12 @@ impl Link {
     ) -> Option<Fault> {
         let sent = self.in_flight.pop_front()?;
         let took = now.since(sent.sent_at);
-        let timing = self.latency.timing(took);
         self.latency.handle_reply(sent.sent_at, now);
+
+        let skips_replicas = self.group.confirms() && sent.encoded.confirmation.is_none();
+        let timing = self
+            .reply_timer
+            .handle_reply(sent.sent_at, skips_replicas, now);
         self.punctuality
             .handle_end_of_wait(timing, sent.sent_at, now);
         self.health.set_erratic(self.punctuality.is_erratic());
@@ -483,10 +494,11 @@ impl Link {
             self.disconnected_at = now;
         }
         if let Some(oldest) = self.in_flight.front() {
-            if self.latency.is_overdue() {
+            if self.reply_timer.is_overdue() {
                 self.punctuality
                     .handle_end_of_wait(Timing::Overdue, oldest.sent_at, now);
             }
+            self.reply_timer.handle_disconnected(oldest.sent_at, now);
             self.latency.handle_end_of_wait(oldest.sent_at, now);
         }
 
@@ -527,6 +539,7 @@ impl Link {
         self.cleanup.handle_time(now);
         self.resume_paused(now);
         self.latency.handle_time(now);
+        self.reply_timer.handle_time(now);
         if let Some(silence) = &mut self.silence
             && silence.deadline <= now
         {
@@ -547,7 +560,9 @@ impl Link {
             .paused
             .front()
             .map_or(retry, |(due, _)| retry.min(*due));
-        let due = retry.min(self.latency.poll_timeout());
+        let due = retry
+            .min(self.latency.poll_timeout())
+            .min(self.reply_timer.poll_timeout());
         silence.map_or(due, |silence| due.min(silence.deadline))
     }
 
@@ -567,6 +582,7 @@ impl Link {
         let oldest = self.in_flight.front().filter(|_| self.is_up());
         if let Some(oldest) = oldest {
             self.latency.begin_wait(oldest.sent_at);
+            self.reply_timer.begin_wait(oldest.sent_at, oldest.backlog);
         }
         self.silence = oldest.map(|oldest| {
             let timeouts = oldest.requests.iter().filter_map(|request| request.timeout);

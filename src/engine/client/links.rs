@@ -169,7 +169,7 @@ impl Links {
             let others = self
                 .iter()
                 .filter(|link| link.index != master && link.is_responsive())
-                .map(|link| (&link.punctuality, link.latency.is_overdue()));
+                .map(|link| (&link.punctuality, link.reply_timer.is_overdue()));
             if Punctuality::were_prompt(others, sent_at, now) {
                 let link = &mut self[master];
                 link.punctuality.handle_overdue(now);

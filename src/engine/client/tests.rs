@@ -474,6 +474,39 @@ fn connected_groups(masters: usize) -> Fixture {
     fixture
 }
 
+/// Locks and releases for two minutes. The first group confirms after each of `delays` in turn, in
+/// milliseconds, and all other replies come at once. Returns the erratic masters.
+fn erratic_groups(delays: &[u64]) -> Vec<usize> {
+    let mut fixture = connected_groups(3);
+    for delay in delays.iter().cycle().take(120) {
+        let (claim, mut granted) = fixture.acquire("a");
+        (0..3).for_each(|master| assert_eq!(fixture.written(master), 3));
+        for (master, delay) in [(2, 0), (1, 0), (0, *delay)] {
+            fixture.wait(Duration::from_millis(delay));
+            fixture.reply(master, vec![Value::Okay, Value::Okay, Value::Int(1)]);
+        }
+
+        let (lock, _) = granted.try_recv().unwrap().unwrap();
+        let (caller, _report) = oneshot::channel();
+        let release = Release {
+            claim,
+            ttl: lock.end(),
+            patient: false,
+            caller,
+        };
+        fixture.send(Request::Release(release, Some(lock)));
+        (0..3).for_each(|master| fixture.exchange(master, &Value::Int(1)));
+        fixture.wait(Duration::from_secs(1));
+    }
+    fixture.core.telemetry.erratic_masters().iter().collect()
+}
+
+#[test]
+fn a_group_is_erratic_if_its_replicas_stall_but_not_if_they_are_distant() {
+    assert!(erratic_groups(&[150, 170]).is_empty());
+    assert_eq!(erratic_groups(&[150, 170, 600]), [0]);
+}
+
 /// Extends a lock on groups that are all in quarantine, and answers the extension, the write before
 /// WAIT and the WAIT with `replies`. If it must fail, `expected` is the first master's fault.
 fn check_extension(masters: usize, replies: &[Value; 3], expected: Option<FaultKind>) {

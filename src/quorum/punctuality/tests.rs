@@ -1,6 +1,5 @@
 use super::Timing::{Delayed, Overdue, Prompt};
 use super::*;
-use crate::quorum::Latency;
 
 fn at(seconds: u64) -> Moment {
     Moment::ZERO.plus(Duration::from_secs(seconds))
@@ -13,7 +12,10 @@ fn changes(interval: usize, is_overdue: impl Fn(u64) -> bool) -> Vec<u64> {
         let now = at(*second);
         let was_erratic = master.is_erratic();
         match is_overdue(*second) {
-            true => master.handle_overdue(now),
+            true => {
+                master.handle_end_of_wait(Overdue, now, now);
+                master.handle_overdue(now);
+            }
             false => master.handle_end_of_wait(Prompt, now, now),
         }
         master.is_erratic() != was_erratic
@@ -24,10 +26,10 @@ fn changes(interval: usize, is_overdue: impl Fn(u64) -> bool) -> Vec<u64> {
 #[test]
 fn lasting_stalls_are_reported_once_at_any_request_rate() {
     let stalls = |second| second <= 600 && second % 3 == 0;
-    assert_eq!(changes(1, stalls), [57, 656]);
-    assert_eq!(changes(5, stalls), [60, 670]);
-    assert_eq!(changes(10, stalls), [60, 740]);
-    assert_eq!(changes(20, stalls), [120, 880]);
+    assert_eq!(changes(1, stalls), [57, 696]);
+    assert_eq!(changes(5, stalls), [60, 720]);
+    assert_eq!(changes(10, stalls), [60, 840]);
+    assert_eq!(changes(20, stalls), [120, 1_080]);
 }
 
 #[test]
@@ -45,7 +47,7 @@ fn a_fork_each_minute_is_not_reported_even_if_each_delays_a_request() {
 #[test]
 fn forks_do_not_prevent_a_busy_clients_report_of_the_recovery() {
     let is_overdue = |second| second <= 120 || second % 60 == 0;
-    assert_eq!(changes(1, is_overdue), [55, 176]);
+    assert_eq!(changes(1, is_overdue), [55, 228]);
 }
 
 #[test]
@@ -56,6 +58,12 @@ fn overdue_replies_after_long_idle_times_are_unrelated() {
 #[test]
 fn a_lucky_run_of_extensions_does_not_repeat_the_report() {
     assert_eq!(changes(10, |second| !(100..210).contains(&second)), [60]);
+}
+
+#[test]
+fn a_lull_in_random_loss_does_not_repeat_the_report() {
+    let is_overdue = |second| second % 5 == 0 && second % 300 <= 210;
+    assert_eq!(changes(1, is_overdue), [55]);
 }
 
 #[test]
@@ -127,34 +135,4 @@ fn a_master_is_blamed_only_if_more_of_the_others_were_prompt_than_delayed() {
     for late in [delayed, overdue, still_overdue] {
         assert!(!is_blamed(&[prompt, late]));
     }
-}
-
-/// The timing of each round trip but the first. A paused process runs no timers.
-fn timings(millis: &[u64], is_paused: bool) -> Vec<Timing> {
-    let mut latency = Latency::default();
-    let timings = (0..).zip(millis).map(|(second, millis)| {
-        let sent_at = at(second);
-        let now = sent_at.plus(Duration::from_millis(*millis));
-        latency.begin_wait(sent_at);
-        while !is_paused && latency.poll_timeout() < now {
-            latency.handle_time(latency.poll_timeout());
-        }
-
-        let timing = latency.timing(now.since(sent_at));
-        latency.handle_reply(sent_at, now);
-        timing
-    });
-    Vec::from_iter(timings).split_off(1)
-}
-
-#[test]
-fn distance_is_overdue_only_when_it_changes() {
-    assert_eq!(timings(&[300, 320, 400], false), [Prompt, Prompt]);
-    assert_eq!(timings(&[1, 300, 320], false), [Overdue, Delayed]);
-    assert_eq!(timings(&[1, 300, 800], false), [Overdue, Overdue]);
-}
-
-#[test]
-fn a_pause_of_this_process_is_only_a_delay() {
-    assert_eq!(timings(&[1, 900, 1], true), [Delayed, Prompt]);
 }

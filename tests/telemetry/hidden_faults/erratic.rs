@@ -60,7 +60,7 @@ async fn a_leader_warns_once_of_a_stalling_master_and_says_when_that_has_ended()
     assert_eq!(erratic(&masters), [1]);
 
     stall(&masters, &[1], 300).await;
-    sleep(secs(180)).await;
+    sleep(secs(280)).await;
     assert!(erratic(&masters).is_empty());
     assert_eq!(finish(&watch, &masters).await, [Level::WARN, Level::INFO]);
 
