@@ -4,8 +4,6 @@
 //! 1. A master has at most one read under way, however many connects give up waiting for it.
 //! 2. No lock is process-wide, so a forked child inherits none.
 
-use crate::quorum::Moment;
-use crate::sys::clock;
 use rustls::RootCertStore;
 use rustls_native_certs::{CertificateResult, ErrorKind, load_certs_from_paths};
 use std::collections::BTreeSet;
@@ -18,6 +16,7 @@ use std::time::Duration;
 use std::{env, fs, io};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 /// A connect may need several handshakes in a row, as for Sentinels or a server without RESP3. A read
 /// is slow if this many would not fit into the connect timeout.
@@ -38,7 +37,7 @@ impl RefUnwindSafe for SystemRoots {}
 impl SystemRoots {
     /// The present authorities. If the future is dropped, its read goes on for the next caller.
     pub(super) async fn load(&self, connect_timeout: Duration) -> io::Result<Arc<RootCertStore>> {
-        let asked = clock::now();
+        let asked = Instant::now();
         let mut latest = Arc::clone(&self.0).lock_owned().await;
         if let Some(snapshot) = &*latest
             && snapshot.serves(asked, connect_timeout)
@@ -89,15 +88,15 @@ impl SystemRoots {
 struct Snapshot {
     roots: Arc<RootCertStore>,
     skipped: BTreeSet<PathBuf>,
-    began: Moment,
-    ended: Moment,
+    began: Instant,
+    ended: Instant,
     is_expired: bool,
 }
 
 impl Snapshot {
     /// Reads the system's store, which blocks.
     fn read() -> io::Result<Self> {
-        let began = clock::now();
+        let began = Instant::now();
         let CertificateResult { certs, errors, .. } = rustls_native_certs::load_native_certs();
         let mut roots = RootCertStore::empty();
         let (_, mut invalid) = roots.add_parsable_certificates(certs);
@@ -128,15 +127,16 @@ impl Snapshot {
             roots: Arc::new(roots),
             skipped,
             began,
-            ended: clock::now(),
+            ended: Instant::now(),
             is_expired: false,
         })
     }
 
     /// Whether it will do for a connection that has `asked` for the authorities at that time.
-    fn serves(&self, asked: Moment, connect_timeout: Duration) -> bool {
-        let is_slow = self.ended.since(self.began) > connect_timeout / HANDSHAKES_PER_CONNECT;
-        let is_current = !self.is_expired && asked.since(self.ended) < SLOW_READ_LIFETIME;
+    fn serves(&self, asked: Instant, connect_timeout: Duration) -> bool {
+        let is_slow =
+            self.ended.duration_since(self.began) > connect_timeout / HANDSHAKES_PER_CONNECT;
+        let is_current = !self.is_expired && asked.duration_since(self.ended) < SLOW_READ_LIFETIME;
         asked < self.ended || is_slow && is_current
     }
 }
@@ -212,7 +212,8 @@ mod tests {
 
     #[test]
     fn only_a_slow_read_serves_later_connections_and_not_for_long() {
-        let at = |millis: u64| Moment::from_nanos(millis * 1_000_000);
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
         let serves = |ended, asked| {
             let snapshot = Snapshot {
                 roots: Arc::new(RootCertStore::empty()),
