@@ -40,12 +40,12 @@ class Row(NamedTuple):
 
 
 ROWS = [
-    Row("1 thread", 1, None, 0.6),
-    Row("16 threads", 16, None, 1.5),
-    Row("1 task", 1, asyncio.new_event_loop, 0.7),
-    Row("1 task on uvloop", 1, uvloop.new_event_loop, 0.7),
-    Row("64 tasks", 64, asyncio.new_event_loop, 2.5),
-    Row("64 tasks on uvloop", 64, uvloop.new_event_loop, 2.5),
+    Row("1 thread", 1, None, 0.45),
+    Row("16 threads", 16, None, 1.4),
+    Row("1 task", 1, asyncio.new_event_loop, 0.45),
+    Row("1 task on uvloop", 1, uvloop.new_event_loop, 0.45),
+    Row("64 tasks", 64, asyncio.new_event_loop, 1.6),
+    Row("64 tasks on uvloop", 64, uvloop.new_event_loop, 1.6),
 ]
 
 
