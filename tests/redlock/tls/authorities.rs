@@ -18,10 +18,10 @@ use std::process::Command;
 fn system_file() -> Option<PathBuf> {
     let store = tempfile::tempdir().unwrap();
     let file = store.path().join("authorities.pem");
-    if passed_in_subprocess_with(&[("SSL_CERT_FILE", &file), ("SSL_CERT_DIR", store.path())]) {
-        return None;
-    }
-    Some(std::env::var_os("SSL_CERT_FILE").unwrap().into())
+    let is_parent =
+        passed_in_subprocess_with(&[("SSL_CERT_FILE", &file), ("SSL_CERT_DIR", store.path())]);
+    let inherited = std::env::var_os("SSL_CERT_FILE").unwrap_or_default();
+    (!is_parent).then(|| inherited.into())
 }
 
 fn make_pipe(path: &Path) {
