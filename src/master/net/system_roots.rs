@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{env, fs, io};
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
-use tokio::time::Instant;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{sleep, timeout};
 
 /// A connect may need several handshakes in a row, as for Sentinels or a server without RESP3. A read
 /// is slow if this many would not fit into the connect timeout.
@@ -37,22 +37,31 @@ impl RefUnwindSafe for SystemRoots {}
 impl SystemRoots {
     /// The present authorities. If the future is dropped, its read goes on for the next caller.
     pub(super) async fn load(&self, connect_timeout: Duration) -> io::Result<Arc<RootCertStore>> {
-        let asked = Instant::now();
-        let mut latest = Arc::clone(&self.0).lock_owned().await;
+        let (mut latest, has_awaited_read) = match Arc::clone(&self.0).try_lock_owned() {
+            Ok(latest) => (latest, false),
+            Err(_) => (Arc::clone(&self.0).lock_owned().await, true),
+        };
         if let Some(snapshot) = &*latest
-            && snapshot.serves(asked, connect_timeout)
+            && (has_awaited_read || snapshot.is_kept())
         {
             return Ok(Arc::clone(&snapshot.roots));
         }
 
-        spawn_blocking(move || Ok(Arc::clone(&latest.insert(Snapshot::read()?).roots))).await?
+        // If this read fails, those who wait for it must not get the previous one.
+        *latest = None;
+        let read = async move {
+            let reading = spawn_blocking(Snapshot::read);
+            let snapshot = keep_if_slow(reading, connect_timeout).await?;
+            Ok(Arc::clone(&latest.insert(snapshot).roots))
+        };
+        tokio::spawn(read).await?
     }
 
     /// A connect has ended with a verdict on the server, so the next one reads again.
     pub(super) fn expire(&self) {
         // If it is locked, another connect is reading or has yet to end.
         if let Ok(Some(snapshot)) = self.0.try_lock().as_deref_mut() {
-            snapshot.is_expired = true;
+            snapshot.lifetime = None;
         }
     }
 
@@ -88,15 +97,13 @@ impl SystemRoots {
 struct Snapshot {
     roots: Arc<RootCertStore>,
     skipped: BTreeSet<PathBuf>,
-    began: Instant,
-    ended: Instant,
-    is_expired: bool,
+    /// While this timer runs, later connections may use the result.
+    lifetime: Option<JoinHandle<()>>,
 }
 
 impl Snapshot {
     /// Reads the system's store, which blocks.
     fn read() -> io::Result<Self> {
-        let began = Instant::now();
         let CertificateResult { certs, errors, .. } = rustls_native_certs::load_native_certs();
         let mut roots = RootCertStore::empty();
         let (_, mut invalid) = roots.add_parsable_certificates(certs);
@@ -126,19 +133,28 @@ impl Snapshot {
         Ok(Self {
             roots: Arc::new(roots),
             skipped,
-            began,
-            ended: Instant::now(),
-            is_expired: false,
+            lifetime: None,
         })
     }
 
-    /// Whether it will do for a connection that has `asked` for the authorities at that time.
-    fn serves(&self, asked: Instant, connect_timeout: Duration) -> bool {
-        let is_slow =
-            self.ended.duration_since(self.began) > connect_timeout / HANDSHAKES_PER_CONNECT;
-        let is_current = !self.is_expired && asked.duration_since(self.ended) < SLOW_READ_LIFETIME;
-        asked < self.ended || is_slow && is_current
+    fn is_kept(&self) -> bool {
+        self.lifetime
+            .as_ref()
+            .is_some_and(|timer| !timer.is_finished())
     }
+}
+
+async fn keep_if_slow(
+    mut reading: JoinHandle<io::Result<Snapshot>>,
+    connect_timeout: Duration,
+) -> io::Result<Snapshot> {
+    if let Ok(prompt) = timeout(connect_timeout / HANDSHAKES_PER_CONNECT, &mut reading).await {
+        return prompt?;
+    }
+
+    let mut snapshot = reading.await??;
+    snapshot.lifetime = Some(tokio::spawn(sleep(SLOW_READ_LIFETIME)));
+    Ok(snapshot)
 }
 
 fn describe(skipped: &BTreeSet<PathBuf>) -> Option<String> {
@@ -210,24 +226,25 @@ fn clear_redis_cache() {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_a_slow_read_serves_later_connections_and_not_for_long() {
-        let start = Instant::now();
-        let at = |millis| start + Duration::from_millis(millis);
-        let serves = |ended, asked| {
-            let snapshot = Snapshot {
-                roots: Arc::new(RootCertStore::empty()),
-                skipped: BTreeSet::new(),
-                began: at(0),
-                ended: at(ended),
-                is_expired: false,
-            };
-            snapshot.serves(at(asked), Duration::from_secs(1))
+    #[tokio::test(start_paused = true)]
+    async fn only_a_slow_read_serves_later_connections_and_not_for_long() {
+        let read_in = |millis| {
+            let reading = tokio::spawn(async move {
+                sleep(Duration::from_millis(millis)).await;
+                Ok(Snapshot {
+                    roots: Arc::new(RootCertStore::empty()),
+                    skipped: BTreeSet::new(),
+                    lifetime: None,
+                })
+            });
+            keep_if_slow(reading, Duration::from_secs(1))
         };
+        assert!(!read_in(20).await.unwrap().is_kept());
 
-        assert!(serves(20, 10));
-        assert!(!serves(20, 21));
-        assert!(serves(600, 6_000));
-        assert!(!serves(600, 60_000));
+        let slow = read_in(600).await.unwrap();
+        sleep(Duration::from_secs(6)).await;
+        assert!(slow.is_kept());
+        sleep(Duration::from_secs(60)).await;
+        assert!(!slow.is_kept());
     }
 }
