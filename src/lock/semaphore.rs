@@ -85,10 +85,10 @@ impl Acquisition<'_> {
     }
 
     /// Makes one attempt on each slot that may be free, and returns the last result. A refusal that
-    /// skipped a slow master takes its place, so that the next attempts wait for that master.
+    /// lacks a slow master's vote takes its place, so that the next attempts wait for that master.
     pub(super) async fn attempt_any_slot(&mut self, slots: &Slots, may_guess: bool) -> Attempted {
         let mut search = self.select_first_slot(slots, may_guess).await?;
-        let mut skipped = None;
+        let mut undecided = None;
         loop {
             let refusal = match self.attempt().await? {
                 Err(refusal) => refusal,
@@ -101,10 +101,10 @@ impl Acquisition<'_> {
                 return Ok(Err(refusal));
             }
             if !self.select_slot(slots, &mut search).await? {
-                return Ok(Err(skipped.unwrap_or(refusal)));
+                return Ok(Err(undecided.unwrap_or(refusal)));
             }
-            if refusal.summary.has_skipped_slow() {
-                skipped = Some(refusal);
+            if refusal.summary.lacks_slow_votes(self.request.skips_slow) {
+                undecided = Some(refusal);
             }
         }
     }

@@ -92,6 +92,31 @@ async fn a_slow_master_outvotes_a_stale_key_in_the_only_free_slot() {
     assert!(errors.is_empty(), "{errors:?}");
 }
 
+/// A retry's probe is denied in the free slot, and granted but then outvoted in each of the others.
+#[tokio::test]
+async fn outvoted_probes_in_other_slots_do_not_hide_the_only_free_one() {
+    let network = Network::start(3);
+    let redlock = connect_beside_slow_master(&network).await;
+    let probed = |slot: &str| probe_master(slot.as_bytes(), Members::from_iter(0..2), 3).unwrap();
+    let occupy = |master: usize, slot: &str| {
+        let command = ["SET", slot, "other", "PX", "600000"];
+        network[master].command(&command).unwrap();
+    };
+
+    // The slots are tried in a random order, and the free one must not always come last.
+    for name in ["a", "b", "c"] {
+        occupy(probed(name), name);
+        for slot in 1..4 {
+            let slot = format!("{name}#slot:{slot}");
+            occupy(1 - probed(&slot), &slot);
+            occupy(2, &slot);
+        }
+
+        let errors = acquire_and_release(redlock.lock(name).permits(4)).await;
+        assert!(errors.is_empty(), "{errors:?}");
+    }
+}
+
 /// The shortest waits leave no time for an attempt that awaits the silent master.
 #[tokio::test(start_paused = true)]
 async fn a_wait_that_ends_at_a_split_vote_reports_no_outage() {

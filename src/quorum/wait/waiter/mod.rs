@@ -100,6 +100,14 @@ impl Refused {
             && !self.denied_by_probe
     }
 
+    /// Whether the lock may be free, and only an attempt that waits for slow masters can tell.
+    ///
+    /// `may_skip_slow` is what [`Waiter::may_skip_slow`] said of this attempt. If it was to wait for
+    /// them but ended at its probe, it never asked them.
+    pub(crate) fn lacks_slow_votes(&self, may_skip_slow: bool) -> bool {
+        self.has_skipped_slow() || self.denied_by_probe && !may_skip_slow
+    }
+
     /// The masters on which to read the conflicting keys. A slow one is asked only if no other denied.
     pub(crate) fn masters_to_read(&self) -> Members {
         let denied = self.tally.denied();

@@ -218,3 +218,12 @@ fn the_last_attempt_is_not_abandoned() {
     assert!(driver.waiter.needs_slow_votes());
     assert!(!driver.waiter.may_abandon());
 }
+
+#[test]
+fn a_denied_probe_lacks_slow_votes_only_if_the_attempt_was_to_await_them() {
+    assert!(denied_by_probe().lacks_slow_votes(false));
+    assert!(!denied_by_probe().lacks_slow_votes(true));
+
+    assert!(split().lacks_slow_votes(true));
+    assert!(!denied_by_quorum().lacks_slow_votes(false));
+}
