@@ -26,7 +26,8 @@ async fn lock_emits_lifecycle_events() {
     let watch = watch().await;
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet).await;
-    let acquiring = redlock.lock("life").ttl(ms(900)).fenced().acquire();
+    // The TTL caps an attempt's timeout, and the first attempt must succeed.
+    let acquiring = redlock.lock("life").ttl(secs(9)).fenced().acquire();
     let guard = acquiring.instrument(info_span!("request")).await.unwrap();
     let extended = |event: &LoggedEvent| event.message == "extended";
     assert!(eventually(SOON, || watch
@@ -49,7 +50,7 @@ async fn lock_emits_lifecycle_events() {
     let check = |name: &str, value: &str| assert_eq!(span.fields[name], value, "{span:?}");
     check("masters", "3");
     check("quorum", "2");
-    check("ttl_ms", "900");
+    check("ttl_ms", "9000");
     check("fenced", "true");
     check("attempts", "1");
     check("outcome", "acquired");
@@ -68,7 +69,7 @@ async fn lock_emits_lifecycle_events() {
         (0, 0)
     );
     let validity = number(attempt, "validity_ms");
-    assert!((1..900).contains(&validity), "{attempt:?}");
+    assert!((1..9000).contains(&validity), "{attempt:?}");
     // The events and the span share one ID.
     for event in &events[1..] {
         assert_eq!(field(event, "lock"), span.fields["lock"], "{event:?}");
@@ -184,8 +185,8 @@ async fn a_wait_behind_its_own_handle_is_a_warning_after_a_ttl() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet).await;
     let guard = redlock.lock("own").acquire().await.unwrap();
-    for at_most in [ms(TTL / 2), ms(TTL * 3)] {
-        let again = redlock.lock("own").ttl(ms(TTL)).wait(at_most);
+    for ttl in [secs(30), ms(TTL)] {
+        let again = redlock.lock("own").ttl(ttl).wait(ms(TTL * 3));
         assert!(again.acquire().await.unwrap_err().held_by_this_handle());
     }
     guard.release().await.unwrap();
