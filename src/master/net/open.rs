@@ -102,21 +102,15 @@ async fn negotiate(
     }
 }
 
-/// Adds the files that may have had the server's authority, and its certificate's fingerprint.
+/// Adds the fingerprint of the server's certificate.
 #[cfg(feature = "tls")]
-async fn explain_untrusted(server: &Server, limit: Duration, mut fault: Fault) -> Fault {
-    let (skipped, presented) = tokio::join!(
-        tokio::time::timeout(limit, server.tls.system_roots.skipped()),
-        tokio::time::timeout(limit, super::tls_probe::presented(&server.info)),
-    );
+async fn explain_untrusted(server: &Server, limit: Duration, fault: Fault) -> Fault {
     server.tls.system_roots.expire();
 
-    for observation in [skipped, presented] {
-        if let Ok(Some(text)) = observation {
-            fault = fault.followed_by(&text);
-        }
+    match tokio::time::timeout(limit, super::tls_probe::presented(&server.info)).await {
+        Ok(Some(presented)) => fault.followed_by(&presented),
+        _ => fault,
     }
-    fault
 }
 
 /// Finds out why the peer closed the connection during the handshake.

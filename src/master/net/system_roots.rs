@@ -1,21 +1,24 @@
 //! Reads the system's certificate authorities for each connection, so that a client follows changes.
 //!
 //! Invariants:
-//! 1. A master has at most one read under way, however many connects give up waiting for it.
+//! 1. A master's connects share one read, however many give up waiting for it. Only a read that seems
+//!    to hang gets a successor beside it.
 //! 2. No lock is process-wide, so a forked child inherits none.
 
+use crate::config::explain_tls_error;
 use rustls::RootCertStore;
 use rustls_native_certs::{CertificateResult, ErrorKind, load_certs_from_paths};
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{env, fs, io};
 use tokio::sync::Mutex;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 /// A connect may need several handshakes in a row, as for Sentinels or a server without RESP3. A read
@@ -23,6 +26,9 @@ use tokio::time::{sleep, timeout};
 const HANDSHAKES_PER_CONNECT: u32 = 4;
 /// How long a slow read waits for a connect that gets through. It exceeds the longest pause between reconnects.
 const SLOW_READ_LIFETIME: Duration = Duration::from_secs(10);
+/// After this time a read may hang for good, as on a lost mount. It doubles with each further read, so
+/// that they do not pile up on a starved host.
+const READ_PATIENCE: Duration = Duration::from_secs(10);
 /// How many skipped files an error names.
 const MAX_NAMED: usize = 3;
 
@@ -36,7 +42,7 @@ impl RefUnwindSafe for SystemRoots {}
 
 impl SystemRoots {
     /// The present authorities. If the future is dropped, its read goes on for the next caller.
-    pub(super) async fn load(&self, connect_timeout: Duration) -> io::Result<Arc<RootCertStore>> {
+    pub(super) async fn load(&self, connect_timeout: Duration) -> io::Result<Authorities> {
         let (mut latest, has_awaited_read) = match Arc::clone(&self.0).try_lock_owned() {
             Ok(latest) => (latest, false),
             Err(_) => (Arc::clone(&self.0).lock_owned().await, true),
@@ -44,15 +50,14 @@ impl SystemRoots {
         if let Some(snapshot) = &*latest
             && (has_awaited_read || snapshot.is_kept())
         {
-            return Ok(Arc::clone(&snapshot.roots));
+            return Ok(snapshot.authorities.clone());
         }
 
         // If this read fails, those who wait for it must not get the previous one.
         *latest = None;
         let read = async move {
-            let reading = spawn_blocking(Snapshot::read);
-            let snapshot = keep_if_slow(reading, connect_timeout).await?;
-            Ok(Arc::clone(&latest.insert(snapshot).roots))
+            let snapshot = keep_if_slow(first_finished_read(), connect_timeout).await?;
+            Ok(latest.insert(snapshot).authorities.clone())
         };
         tokio::spawn(read).await?
     }
@@ -65,11 +70,6 @@ impl SystemRoots {
         }
     }
 
-    /// Names the files that the latest read has skipped, if any.
-    pub(super) async fn skipped(&self) -> Option<String> {
-        describe(&self.0.lock().await.as_ref()?.skipped)
-    }
-
     /// Clears redis-rs's copy of the authorities if they have changed. It parses them only once.
     ///
     /// Clearing it every time would be simpler. But redis-rs reloads under a global mutex, for which
@@ -77,8 +77,9 @@ impl SystemRoots {
     pub(super) async fn refresh_redis(&self, connect_timeout: Duration) -> io::Result<()> {
         static SEEN: AtomicU64 = AtomicU64::new(0);
 
+        let store = self.load(connect_timeout).await?.roots;
         let mut hasher = DefaultHasher::new();
-        self.load(connect_timeout).await?.roots.hash(&mut hasher);
+        store.roots.hash(&mut hasher);
         let hash = hasher.finish();
         if SEEN.load(Ordering::Acquire) == hash {
             return Ok(());
@@ -94,14 +95,13 @@ impl SystemRoots {
 }
 
 /// The result of one read.
-struct Snapshot {
-    roots: Arc<RootCertStore>,
+#[derive(Clone)]
+pub(super) struct Authorities {
+    pub(super) roots: Arc<RootCertStore>,
     skipped: BTreeSet<PathBuf>,
-    /// While this timer runs, later connections may use the result.
-    lifetime: Option<JoinHandle<()>>,
 }
 
-impl Snapshot {
+impl Authorities {
     /// Reads the system's store, which blocks.
     fn read() -> io::Result<Self> {
         let CertificateResult { certs, errors, .. } = rustls_native_certs::load_native_certs();
@@ -111,7 +111,7 @@ impl Snapshot {
         let mut skipped = BTreeSet::new();
         for error in errors {
             match error.kind {
-                // The file is not at fault, and an untrusted server would end every wait.
+                // The file is not at fault.
                 ErrorKind::Io { inner, .. } if is_exhaustion(&inner) => return Err(inner),
                 ErrorKind::Io { path, .. } => drop(skipped.insert(path)),
                 _ => invalid += 1,
@@ -123,20 +123,36 @@ impl Snapshot {
             skipped.extend(store_files().filter(|file| is_invalid(file)));
         }
 
-        // No server could pass, and the store may only be late, like a volume that is being mounted.
-        if roots.is_empty()
-            && let Some(cause) = describe(&skipped)
-        {
-            return Err(io::Error::other(cause));
-        }
-
         Ok(Self {
             roots: Arc::new(roots),
             skipped,
-            lifetime: None,
         })
     }
 
+    /// The error to report instead, if a handshake has rejected the server while files were skipped.
+    ///
+    /// An untrusted server ends every wait, and this error does not. A skipped file may have the
+    /// server's authority and only be late, like a volume that is being mounted.
+    pub(super) fn blame_skipped_files(&self, error: &io::Error) -> Option<io::Error> {
+        let skipped = describe(&self.skipped)?;
+        let rustls::Error::InvalidCertificate(cause) = error.get_ref()?.downcast_ref()? else {
+            return None;
+        };
+
+        let cause = cause.to_string();
+        let cause = explain_tls_error(&error.to_string()).unwrap_or(&cause);
+        Some(io::Error::other(format!("{skipped}; {cause}")))
+    }
+}
+
+/// A finished read.
+struct Snapshot {
+    authorities: Authorities,
+    /// While this timer runs, later connections may use the result.
+    lifetime: Option<JoinHandle<()>>,
+}
+
+impl Snapshot {
     fn is_kept(&self) -> bool {
         self.lifetime
             .as_ref()
@@ -144,17 +160,35 @@ impl Snapshot {
     }
 }
 
+async fn first_finished_read() -> io::Result<Authorities> {
+    let mut reads = JoinSet::new();
+    let mut patience = READ_PATIENCE;
+    loop {
+        reads.spawn_blocking(Authorities::read);
+        if let Ok(Some(read)) = timeout(patience, reads.join_next()).await {
+            return read?;
+        }
+        patience = patience.saturating_mul(2);
+    }
+}
+
 async fn keep_if_slow(
-    mut reading: JoinHandle<io::Result<Snapshot>>,
+    reading: impl Future<Output = io::Result<Authorities>>,
     connect_timeout: Duration,
 ) -> io::Result<Snapshot> {
-    if let Ok(prompt) = timeout(connect_timeout / HANDSHAKES_PER_CONNECT, &mut reading).await {
-        return prompt?;
-    }
+    let mut reading = pin!(reading);
+    let prompt = timeout(connect_timeout / HANDSHAKES_PER_CONNECT, &mut reading).await;
 
-    let mut snapshot = reading.await??;
-    snapshot.lifetime = Some(tokio::spawn(sleep(SLOW_READ_LIFETIME)));
-    Ok(snapshot)
+    Ok(match prompt {
+        Ok(read) => Snapshot {
+            authorities: read?,
+            lifetime: None,
+        },
+        Err(_) => Snapshot {
+            authorities: reading.await?,
+            lifetime: Some(tokio::spawn(sleep(SLOW_READ_LIFETIME))),
+        },
+    })
 }
 
 fn describe(skipped: &BTreeSet<PathBuf>) -> Option<String> {
@@ -229,14 +263,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_slow_read_serves_later_connections_and_not_for_long() {
         let read_in = |millis| {
-            let reading = tokio::spawn(async move {
+            let reading = async move {
                 sleep(Duration::from_millis(millis)).await;
-                Ok(Snapshot {
+                Ok(Authorities {
                     roots: Arc::new(RootCertStore::empty()),
                     skipped: BTreeSet::new(),
-                    lifetime: None,
                 })
-            });
+            };
             keep_if_slow(reading, Duration::from_secs(1))
         };
         assert!(!read_in(20).await.unwrap().is_kept());

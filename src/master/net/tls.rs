@@ -69,9 +69,7 @@ impl TlsSettings {
         connect_timeout: Duration,
     ) -> RedisResult<Connection> {
         // The socket comes first, so that a dead master costs no read of the system's authorities.
-        let secure = |socket, host| async move {
-            handshake(socket, host, self.client_config(connect_timeout).await?).await
-        };
+        let secure = |socket, host| self.secure(socket, host, connect_timeout);
         let stream = connect_with(info, secure).await?;
 
         let (inner, driver) =
@@ -87,16 +85,31 @@ impl TlsSettings {
         self.system_roots.refresh_redis(connect_timeout).await
     }
 
-    async fn client_config(&self, connect_timeout: Duration) -> io::Result<ClientConfig> {
+    async fn secure(
+        &self,
+        socket: TcpStream,
+        host: &str,
+        connect_timeout: Duration,
+    ) -> io::Result<TlsStream<TcpStream>> {
         let identity = self.identity.as_ref();
+        let mut system = None;
         let config = if !self.pins.is_empty() {
             verifier::client_config(&self.pins, None, identity, rustls::DEFAULT_VERSIONS)
         } else if let Some(roots) = &self.authorities {
             verifier::standard_config(Arc::clone(roots), identity)
         } else {
-            verifier::standard_config(self.system_roots.load(connect_timeout).await?, identity)
+            let system = system.insert(self.system_roots.load(connect_timeout).await?);
+            verifier::standard_config(Arc::clone(&system.roots), identity)
         };
-        config.map_err(io::Error::other)
+
+        let secured = handshake(socket, host, config.map_err(io::Error::other)?).await;
+        if let (Err(error), Some(system)) = (&secured, system)
+            && let Some(error) = system.blame_skipped_files(error)
+        {
+            self.system_roots.expire();
+            return Err(error);
+        }
+        secured
     }
 }
 

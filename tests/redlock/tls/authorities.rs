@@ -158,6 +158,25 @@ async fn a_broken_file_is_skipped_and_named_if_the_server_is_untrusted() {
 #[tokio::test]
 async fn a_wait_outlasts_a_missing_store() {
     let Some(file) = system_file() else { return };
+    assert_wait_outlasts_repair(&file).await;
+}
+
+#[tokio::test]
+async fn a_wait_outlasts_a_missing_file_beside_other_authorities() {
+    let Some(file) = system_file() else { return };
+    fs::write(file.with_file_name("other.pem"), Certificate::valid().pem).unwrap();
+    assert_wait_outlasts_repair(&file).await;
+}
+
+#[tokio::test]
+async fn a_wait_outlasts_a_half_written_bundle() {
+    let Some(file) = system_file() else { return };
+    let other = Certificate::valid().pem;
+    fs::write(&file, format!("{other}{}", &other[..200])).unwrap();
+    assert_wait_outlasts_repair(&file).await;
+}
+
+async fn assert_wait_outlasts_repair(file: &Path) {
     let certificate = Certificate::valid();
     let server = certificate.server().start().unwrap();
     let redlock = client(&url(&server)).connect().await.unwrap();
@@ -195,6 +214,23 @@ async fn a_read_that_outlasts_the_connect_timeout_is_not_repeated() {
     // A second read would never end.
     fs::write(&file, &certificate.pem).unwrap();
     assert_locks(&redlock).await;
+}
+
+#[tokio::test]
+async fn a_read_that_hangs_does_not_hide_a_repaired_store() {
+    let Some(file) = system_file() else { return };
+    make_pipe(&file);
+    let certificate = Certificate::valid();
+    let server = certificate.server().start().unwrap();
+    let redlock = client(&url(&server)).build().unwrap();
+
+    // Opening the pipe waits for the read to begin, and keeps it from ending.
+    let _pipe = fs::File::create(&file).unwrap();
+    fs::remove_file(&file).unwrap();
+    fs::write(&file, &certificate.pem).unwrap();
+
+    let guard = redlock.lock("a").wait(ms(40_000)).acquire().await;
+    guard.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]

@@ -87,8 +87,7 @@ class Judge:
         observed, fault = await self._observe(server, *seen)
         waited = _clock.monotonic() - began
         if fault and server.never_trusted(fault.text):
-            # The server's own certificate, as if it is self-signed, unless our store is broken.
-            if fault.kind == "Untrusted" and "the system's authorities" not in fault.text:
+            if fault.kind == "Untrusted":  # The server's own certificate, as if it is self-signed.
                 return server.handle_untrusted()
             fault = server.handle_tls_fault(fault.text)
             return await self._verdict_without_tls(server, sighting, process, seen, fault)
