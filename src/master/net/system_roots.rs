@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 const HANDSHAKES_PER_CONNECT: u32 = 4;
 /// How long a slow read waits for a connect that gets through. It exceeds the longest pause between reconnects.
 const SLOW_READ_LIFETIME: Duration = Duration::from_secs(10);
-/// After this time a read may hang for good, as on a lost mount. It doubles with each further read, so
+/// After this time a read may never return, as on a lost mount. It doubles with each further read, so
 /// that they do not pile up on a starved host.
 const READ_PATIENCE: Duration = Duration::from_secs(10);
 /// How many skipped files an error names.
