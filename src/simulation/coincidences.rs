@@ -756,3 +756,35 @@ fn the_end_of_a_wait_blames_no_healthy_replica() {
         ..plan(clients, faults)
     });
 }
+
+/// The reader's first grant reveals the new marker. Its next probe is denied, and its last attempt
+/// is cut short.
+#[test]
+fn a_wait_does_not_blame_a_master_that_has_since_denied_its_probe() {
+    let clients = vec![
+        client(Fenced, 200, 200),
+        Client {
+            tasks: 6,
+            ..client(Exclusive, 3000, 500)
+        },
+        Client {
+            wait: 300,
+            cancels: true,
+            ..client(Reader, 3000, 2000)
+        },
+    ];
+    passes(&Plan {
+        seed: 416375935,
+        masters: 1,
+        group: Some(Replicated {
+            topology: Topology::Sentinel,
+            replicas: 1,
+            confirms: true,
+            lists_links: true,
+        }),
+        period: 3600000,
+        duration: 20000,
+        procedure: Some(Admit),
+        ..plan(clients, vec![])
+    });
+}

@@ -3,11 +3,12 @@
 
 use super::super::readers::WriterMarks;
 use super::{Acquisition, Attempted, conflicting_keys, conflicts_to_read};
+use crate::answer::MasterAnswer;
 use crate::engine::{LockState, Obstacle, QueueEntry, Refusal, Subscription, Ticket};
 use crate::error::Error;
 use crate::master::KeyState;
 use crate::quorum::wait::waiter::{Position, Review, Step, Waiter, room};
-use crate::quorum::{Moment, WaitPolicy};
+use crate::quorum::{Members, Moment, WaitPolicy};
 use crate::sys::{clock, lock, random};
 use crate::telemetry::long_wait;
 use futures_util::future::OptionFuture;
@@ -217,7 +218,9 @@ impl Queued<'_, '_> {
 
         // A slow master may have been about to grant the lock, so skipping it shows no holder.
         let is_undecided = refused.has_skipped_slow() || self.waiter.needs_slow_votes();
-        if !is_undecided && (self.last_error.is_none() || refused.is_informative()) {
+        let supersedes =
+            |last: &Error| refused.is_informative() || refused.ends_outage(failed_masters(last));
+        if !is_undecided && self.last_error.as_ref().is_none_or(supersedes) {
             let error = acquisition.error(refusal, refusal.kind);
             let previous = self.last_error.as_ref();
             let error = acquisition.explain(error, previous, refused.slow).await?;
@@ -360,6 +363,12 @@ fn has_cause(refusal: &Refusal) -> bool {
     let summary = refusal.summary;
     let tally = refusal.summary.tally;
     summary.is_informative() || summary.held || failed.count() > tally.masters() - tally.quorum()
+}
+
+fn failed_masters(error: &Error) -> Members {
+    let has_failed = |master: &&MasterAnswer| master.answer().fault_kind().is_some();
+    let failed = error.masters().iter().filter(has_failed);
+    failed.map(MasterAnswer::index).collect()
 }
 
 impl Drop for Queued<'_, '_> {

@@ -93,6 +93,14 @@ impl Refused {
         self.outcome != AcquireOutcome::CutShort && !self.denied_by_probe
     }
 
+    /// Whether the masters that had `failed` earlier prevented a quorum, and so many of them have
+    /// now denied the lock that they no longer do. Even a probe can show that.
+    pub(crate) fn ends_outage(&self, failed: Members) -> bool {
+        let tolerated = self.tally.masters() - self.tally.quorum();
+        let still_failed = failed.without(self.tally.denied());
+        self.held && failed.len() > tolerated && still_failed.len() <= tolerated
+    }
+
     /// Whether the attempt ended at a split vote, which slow masters could still have decided.
     pub(crate) fn has_skipped_slow(&self) -> bool {
         self.tally.standing() == Standing::Open

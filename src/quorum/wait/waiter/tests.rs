@@ -1,5 +1,6 @@
-//! The head start of a contested turn. The rules for slow masters are in `slow_votes`.
+//! The head start of a contested turn. The other rules are in the submodules.
 
+mod outages;
 mod slow_votes;
 
 use super::*;
