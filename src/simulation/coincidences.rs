@@ -788,3 +788,89 @@ fn a_wait_does_not_blame_a_master_that_has_since_denied_its_probe() {
         ..plan(clients, vec![])
     });
 }
+
+/// All sockets of a handle are reset 16 ms before the deadline of a task that waits behind its holder.
+#[test]
+fn a_wait_may_end_while_its_handle_reconnects() {
+    let clients = vec![
+        Client {
+            tasks: 3,
+            wait: 300,
+            ..client(Set, 9000, 2000)
+        },
+        Client {
+            usage: Run,
+            tasks: 3,
+            aligned: true,
+            cancels: true,
+            ..client(Set, 20, 200)
+        },
+        Client {
+            usage: Run,
+            wait: 0,
+            ..client(Set, 3000, 200)
+        },
+    ];
+    passes(&Plan {
+        seed: 416374748,
+        floors: true,
+        period: 3600000,
+        names: 2,
+        duration: 10000,
+        triggers: vec![Trigger {
+            step: Step::Extend,
+            client: None,
+            from: 2157,
+            skip: 2,
+            faults: vec![Fault(Reset(Link(Some(0), None)), 4, 4)],
+        }],
+        ..plan(clients, vec![])
+    });
+}
+
+/// A master of a bare quorum hangs just after its grant, and the job begins a second later.
+#[test]
+fn a_periodic_job_may_lose_a_lock_that_never_spread() {
+    let idle = |pause, lifetime| Client {
+        tasks: 0,
+        aligned: true,
+        cancels: true,
+        lifetime,
+        ..client(Fenced, 200, pause)
+    };
+    let clients = vec![
+        idle(200, FOREVER),
+        Client {
+            tasks: 2,
+            wait: 3000,
+            ..client(Fenced, 200, 200)
+        },
+        idle(2000, 3000),
+        client(Periodic, 9000, 2000),
+    ];
+    let faults = vec![
+        Fault(Restart(0, Empty), 5754, 5804),
+        Fault(Cut(Link(None, Some(2)), Both), 5744, 9744),
+    ];
+    let at_period = |from, skip, fault| Trigger {
+        step: Step::Period,
+        client: None,
+        from,
+        skip,
+        faults: vec![fault],
+    };
+    passes(&Plan {
+        seed: 416376390,
+        masters: 5,
+        restarts: Strict,
+        period: 7000,
+        names: 40,
+        duration: 20000,
+        procedure: Some(ChangeMaxTtl),
+        triggers: vec![
+            at_period(9405, 0, Fault(Hang(0), 1, 2674)),
+            at_period(1835, 1, Fault(Restart(0, Empty), 2, 5541)),
+        ],
+        ..plan(clients, faults)
+    });
+}

@@ -97,6 +97,8 @@ pub(super) struct Hold {
 /// A hold that has not ended.
 pub(super) struct Open {
     pub(super) held: Held,
+    /// When the masters granted it, which can be long before a periodic job begins.
+    pub(super) granted: Millis,
     /// When each master of its list was last seen with its keys, or else when it began, plus the
     /// time for which rivals have had them there since.
     pub(super) seen: Vec<Millis>,

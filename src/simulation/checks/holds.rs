@@ -3,7 +3,7 @@
 use super::super::health::Health;
 use super::super::history::{History, Hold, Open, Outage, Request};
 use super::super::plan::{
-    FOREVER, Job, Kind, MAX_HOLD, MIN_VALIDITY, Millis, Procedure, TTL, Usage,
+    FOREVER, Job, Kind, MAX_HOLD, MIN_VALIDITY, Millis, Procedure, TIMEOUT, TTL, Usage,
 };
 use super::super::time::{now, sleep, span};
 use super::super::world::World;
@@ -49,8 +49,15 @@ pub(in crate::simulation) fn begin_hold(
     if let Some(asked) = asked {
         check_fences(world, history, request, held, asked);
     }
+
+    // A periodic job first reads its record, and waits there for masters that have failed since.
+    let granted = match request.job.is_periodic() {
+        true => now().min(began + TIMEOUT),
+        false => now(),
+    };
     let open = Open {
         held: held.clone(),
+        granted,
         backers,
         seen: vec![now(); request.list.len()],
         contested: None,
@@ -76,7 +83,10 @@ pub(in crate::simulation) fn end_hold(world: &World<'_>, index: usize) {
     let history = &mut *world.history.borrow_mut();
     history.end_validity(index);
     let Open {
-        held, contested, ..
+        held,
+        granted,
+        contested,
+        ..
     } = history.open.remove(&index).unwrap();
     let hold = &history.holds[index];
     let (request, health) = (
@@ -97,7 +107,7 @@ pub(in crate::simulation) fn end_hold(world: &World<'_>, index: usize) {
         || request.list.iter().filter(could_extend).count() >= quorum_of(request.list.len())
     {
         history.fail(Check::Lease, format!("{request:?}: {loss:?}"));
-    } else if had_only_minority_faults(world.plan, history, hold, contested) {
+    } else if had_only_minority_faults(world.plan, history, request, granted, contested) {
         let detail = format!("{request:?}, with a minority away at a time: {loss:?}");
         history.fail(Check::Lease, detail);
     } else if health.was_paused(request.client) {

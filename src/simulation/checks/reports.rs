@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// A queued caller reports the answers to the first waiter's latest attempt, which can be this old.
 const ANSWER_AGE: Millis = 5_000 + TIMEOUT;
+/// The time in which a client replaces a broken socket, with the round trips of its handshake.
+const RECONNECT: Millis = 25;
 
 pub(super) fn judge_error(plan: &Plan, history: &History, call: &Call) -> Option<Violation> {
     let error = call.error.as_ref()?;
@@ -135,10 +137,13 @@ fn misreported_outage(
         matches!(fault.0, Kind::Reset(_))
             && (call.from.saturating_sub(RECOVERY)..=call.until).contains(&fault.1)
     };
+    // A wait must end at its deadline. Until the new socket works, a reset looks like a crash.
+    let leaves_time = |reset: &Fault| !error.is_wait_timeout() || reset.1 + RECONNECT < call.until;
     let survives_reset = || {
+        let resets = Vec::from_iter(history.faults.iter().filter(is_reset));
         plan.group.is_none()
             && !request.job.is_periodic()
-            && history.faults.iter().filter(is_reset).count() == 1
+            && matches!(resets[..], [reset] if leaves_time(reset))
             && request
                 .list
                 .iter()

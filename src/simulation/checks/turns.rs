@@ -4,7 +4,7 @@
 //! key again.
 
 use super::super::health::Health;
-use super::super::history::{History, Hold, Outage, Request};
+use super::super::history::{History, Outage, Request};
 use super::super::plan::{FOREVER, Fault, Kind, Millis, Plan, TTL, Usage};
 use super::super::time::now;
 use crate::quorum::quorum_of;
@@ -20,10 +20,10 @@ const UNSEEN_GAP: Millis = 2 * TTL;
 pub(super) fn had_only_minority_faults(
     plan: &Plan,
     history: &History,
-    hold: &Hold,
+    request: &Request,
+    granted: Millis,
     contested: Option<Millis>,
 ) -> bool {
-    let request = &hold.request;
     let since = now().saturating_sub(2 * TTL);
 
     // Only the watchdog extends early, and nobody may overwrite a rival's key.
@@ -33,12 +33,12 @@ pub(super) fn had_only_minority_faults(
     }
 
     // A grant proves only a bare quorum, so a new lock needs the same gap to reach the others.
-    let settled = hold.from + HEALTHY_GAP;
+    let settled = granted + HEALTHY_GAP;
     let absences = Vec::from_iter(
         (request.list.iter()).map(|master| absences(plan, history, request, *master)),
     );
     let is_early = |(from, until): &(Millis, Millis)| {
-        *until > since && (hold.from.saturating_sub(HEALTHY_GAP)..settled).contains(from)
+        *until > since && (granted.saturating_sub(HEALTHY_GAP)..settled).contains(from)
     };
     if absences.iter().flatten().any(is_early) {
         return false;
