@@ -145,6 +145,19 @@ def test_restart_is_quarantined_with_an_unreadable_system_authority(tls, others,
     assert not tls.is_granted()
 
 
+@pytest.mark.parametrize("mode", ["default", "strict", "off"])
+@pytest.mark.parametrize("set_up", [self_signed])
+def test_self_signed_server_beside_an_invalid_system_authority(tls, monkeypatch, caplog):
+    store = tls.folder / "invalid.pem"
+    store.write_text("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
+    monkeypatch.setenv("SSL_CERT_FILE", str(store))
+    for timeout in (None, 30):
+        with tls.client.lock("k", timeout=timeout, blocking=False):
+            assert tls.client.exists("k")
+    [warning] = caplog.messages
+    assert "only redis-py accepts" in warning
+
+
 @pytest.mark.parametrize("mode", ["strict"])
 @pytest.mark.parametrize("set_up", [version_1_client])
 @pytest.mark.parametrize("marker", ["", "seen {own} {now}", "seen {other} 1", "member {other} 1"])

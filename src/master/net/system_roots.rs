@@ -99,6 +99,8 @@ impl SystemRoots {
 pub(super) struct Authorities {
     pub(super) roots: Arc<RootCertStore>,
     skipped: BTreeSet<PathBuf>,
+    /// Whether every file could be read as PEM, even if a certificate in it is invalid.
+    is_complete: bool,
 }
 
 impl Authorities {
@@ -107,6 +109,7 @@ impl Authorities {
         let CertificateResult { certs, errors, .. } = rustls_native_certs::load_native_certs();
         let mut roots = RootCertStore::empty();
         let (_, mut invalid) = roots.add_parsable_certificates(certs);
+        let is_complete = errors.is_empty();
 
         let mut skipped = BTreeSet::new();
         for error in errors {
@@ -126,13 +129,14 @@ impl Authorities {
         Ok(Self {
             roots: Arc::new(roots),
             skipped,
+            is_complete,
         })
     }
 
     /// The error to report instead, if a handshake has rejected the server while files were skipped.
     ///
-    /// An untrusted server ends every wait, and this error does not. A skipped file may have the
-    /// server's authority and only be late, like a volume that is being mounted.
+    /// An untrusted server ends every wait, but only a complete store proves one. A file that is
+    /// missing or half written may have the server's authority, and only be late.
     pub(super) fn blame_skipped_files(&self, error: &io::Error) -> Option<io::Error> {
         let skipped = describe(&self.skipped)?;
         let rustls::Error::InvalidCertificate(cause) = error.get_ref()?.downcast_ref()? else {
@@ -141,7 +145,11 @@ impl Authorities {
 
         let cause = cause.to_string();
         let cause = explain_tls_error(&error.to_string()).unwrap_or(&cause);
-        Some(io::Error::other(format!("{skipped}; {cause}")))
+        Some(io::Error::other(match self.is_complete {
+            // `Fault` recognizes an untrusted server by these words of rustls.
+            true => format!("invalid peer certificate: {cause}; {skipped}"),
+            false => format!("{skipped}; {cause}"),
+        }))
     }
 }
 
@@ -268,6 +276,7 @@ mod tests {
                 Ok(Authorities {
                     roots: Arc::new(RootCertStore::empty()),
                     skipped: BTreeSet::new(),
+                    is_complete: true,
                 })
             };
             keep_if_slow(reading, Duration::from_secs(1))

@@ -156,6 +156,27 @@ async fn a_broken_file_is_skipped_and_named_if_the_server_is_untrusted() {
 }
 
 #[tokio::test]
+async fn an_untrusted_server_ends_a_wait_beside_an_invalid_authority() {
+    let Some(file) = system_file() else { return };
+    let invalid = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    fs::write(&file, Certificate::valid().pem + invalid).unwrap();
+    let certificate = Certificate::valid();
+    let server = certificate.server().start().unwrap();
+
+    let redlock = client(&url(&server)).build().unwrap();
+    let error = redlock.lock("a").wait(GENEROUS).acquire().await;
+    let error = error.unwrap_err();
+    assert!(!error.is_wait_timeout(), "{error}");
+    for part in [
+        "certificate not trusted",
+        "authorities.pem",
+        "tls_fingerprint=",
+    ] {
+        assert!(error.to_string().contains(part), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_wait_outlasts_a_missing_store() {
     let Some(file) = system_file() else { return };
     assert_wait_outlasts_repair(&file).await;
