@@ -5,6 +5,7 @@ use super::{KEY, PREFIX, SHORT_MAX_TTL, acquire, admit, admitted, builder, comma
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::restarts::{is_quarantined, until};
 use crate::support::{block_on, completes, eventually, secs};
+use crate::waiting::await_waiters_behind;
 use quorumlock::{Fence, Period, Redlock, Released};
 use quorumlock_masters::{Cluster, Flavour, Reply, Server, Wire};
 use std::collections::BTreeSet;
@@ -90,16 +91,17 @@ async fn periods_and_elections(one: &Redlock, other: &Redlock) {
     assert_eq!(leadership.resign().await.unwrap(), Released::WasOurs);
 }
 
-async fn fair_queue(one: &Redlock, url: &str) {
+async fn fair_queue(one: &Redlock, cluster: &Cluster) {
     let guard = acquire(one, "queued").await;
     let mut waiters = JoinSet::new();
     for place in 1..=3 {
-        let lock = connect_with(builder(url, LONG))
+        let lock = connect_with(builder(&cluster.url(), LONG))
             .await
             .lock("queued")
             .fenced();
         waiters.spawn(async move { (lock.acquire().await.unwrap().fence(), place) });
         while one.status("queued").await.unwrap().waiters().unwrap() < place {}
+        await_waiters_behind(cluster, "queued", place - 1).await;
     }
     drop(guard);
     let mut served = waiters.join_all().await;
@@ -120,7 +122,7 @@ fn every_kind_of_lock_works_within_the_slot_of_the_prefix() {
         completes(exclusive_set_and_fenced(&one, &other)).await;
         completes(readers_and_permits(&one, &other)).await;
         completes(periods_and_elections(&one, &other)).await;
-        completes(fair_queue(&one, &url)).await;
+        completes(fair_queue(&one, &cluster)).await;
         completes(one.repair_masters()).await.unwrap();
         assert_eq!(one.disabled_features(), []);
 

@@ -1,8 +1,9 @@
 //! Handles are served in their order of arrival, through a queue that cannot affect safety.
 
-use super::{calls, eventually, listening, ms, without_polling};
+use super::{await_waiters_behind, calls, eventually, listening, ms, without_polling};
 use crate::fixture::{connect_with, paused, stored, within};
 use crate::support::{block_on, completes, connect_all, secs};
+use futures_util::future::select_all;
 use quorumlock::{DisabledFeature, InMemory, Redlock};
 use quorumlock_masters::{Fleet, Network, Rule, Server};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -26,9 +27,41 @@ async fn queued(fleet: &Fleet, count: usize) -> &Server {
     find().unwrap()
 }
 
-#[tokio::test]
+/// Polls the waiters for a while, and returns whether none of them has finished.
+async fn keep_waiting(waiters: &mut [impl Future + Unpin]) -> bool {
+    waiters.is_empty()
+        || tokio::time::timeout(ms(100), select_all(waiters))
+            .await
+            .is_err()
+}
+
+/// Runs in virtual time, because a busy host can make the queue's master look slow to one handle,
+/// which then follows another queue.
+#[tokio::test(start_paused = true)]
 async fn handles_are_served_in_order_of_arrival() {
-    let fleet = Fleet::start(3);
+    let masters = paused().await;
+    let mut guard = masters.lock("a").acquire().await.unwrap();
+
+    let mut waiters = Vec::new();
+    for _ in 0..5 {
+        let lock = masters.another().await.unwrap().lock("a");
+        waiters.push(Box::pin(lock.acquire()));
+        assert!(keep_waiting(&mut waiters).await);
+    }
+
+    // The first in line is polled last, so without the queue another would take the free lock.
+    while !waiters.is_empty() {
+        let first = waiters.remove(0);
+        guard.release().await.unwrap();
+        assert!(keep_waiting(&mut waiters).await, "the first was overtaken");
+        guard = within(ms(100), "the hand-over", first).await.unwrap();
+    }
+}
+
+/// A single master is never slow, so all handles follow its queue.
+#[tokio::test]
+async fn a_real_server_serves_handles_in_order_of_arrival() {
+    let fleet = Fleet::start(1);
     let guard = connect_all(fleet.urls())
         .await
         .lock("a")
@@ -47,6 +80,7 @@ async fn handles_are_served_in_order_of_arrival() {
             order.lock().unwrap().push(number);
         });
         queued(&fleet, number + 1).await;
+        await_waiters_behind(&fleet, "a", number).await;
     }
     guard.release().await.unwrap();
     completes(tasks.join_all()).await;

@@ -44,9 +44,26 @@ pub(crate) async fn listening(redlock: &Redlock) {
     assert!(came, "{:?}", redlock.wake_ups());
 }
 
+/// Waits until `count` handles know that others are ahead, and so have subscribed to their turn.
+///
+/// An entry in the queue does not show that: if its reply is late, the handle goes ahead.
+pub(crate) async fn await_waiters_behind(servers: &[Server], resource: &str, count: usize) {
+    let turns = format!("*:{resource}#turn:*");
+    let subscribed = || {
+        let counts = servers.iter().map(|server| channels_like(server, &turns));
+        counts.max() == Some(count)
+    };
+    let came = eventually(GENEROUS, subscribed).await;
+    assert!(came, "not {count} waiters behind the first");
+}
+
 /// How many channels of ours anybody is subscribed to.
 pub(crate) fn channels(server: &Server) -> usize {
-    let found = server.command(&["PUBSUB", "CHANNELS", "quorumlock:*"]);
+    channels_like(server, "quorumlock:*")
+}
+
+fn channels_like(server: &Server, pattern: &str) -> usize {
+    let found = server.command(&["PUBSUB", "CHANNELS", pattern]);
     let quorumlock_masters::Reply::Array(channels) = found.unwrap() else {
         return usize::MAX;
     };
