@@ -32,6 +32,21 @@ async fn take_in_turns(server: &Postgres, key: i64, sessions: usize) {
     }
 }
 
+/// As [`take_in_turns`], but no holder recurs. A waiter that sees the same one at two looks takes
+/// that for a standstill.
+async fn take_in_turns_with_new_sessions(server: &Postgres, key: i64, rivals: usize) {
+    for _ in 0..rivals {
+        let url = server.url();
+        let mut session = client(&url).await;
+        let turn = format!("SELECT pg_advisory_xact_lock({key}), pg_sleep(1)");
+        tokio::spawn(async move {
+            while session.batch_execute(&turn).await.is_ok() {
+                session = client(&url).await;
+            }
+        });
+    }
+}
+
 /// A session that holds the partition locks 1 to 16.
 async fn leader(server: &Postgres) -> Client {
     let leader = client(&server.url()).await;
@@ -80,9 +95,12 @@ async fn waits_for_busy_locks_do_not_displace_each_other() {
 #[ignore = "needs postgres"]
 async fn a_standbys_retries_do_not_displace_the_wait_for_a_busy_lock() {
     let (server, locks) = limited_role().await;
-    take_in_turns(&server, LEDGER, 3).await;
+    take_in_turns_with_new_sessions(&server, LEDGER, 3).await;
     let _leader = leader(&server).await;
-    for key in 1..=16 {
+
+    // There are more waits than the 8 places, but fewer than the 16 connections: a waiter yields to a
+    // request that lacks a connection, whether or not its lock moves.
+    for key in 1..=12 {
         let retry = locks.lock(key).wait(secs(2));
         tokio::spawn(async move { while retry.clone().acquire().await.is_err() {} });
     }
