@@ -66,8 +66,8 @@ impl Process {
     }
 
     /// The present state of each of its threads.
-    pub(super) fn thread_states(&self) -> impl Iterator<Item = char> {
-        threads(self.pid).filter_map(|thread| Some(Self::read(thread)?.state))
+    pub(super) fn threads(&self) -> impl Iterator<Item = Self> {
+        threads(self.pid).filter_map(Self::read)
     }
 }
 

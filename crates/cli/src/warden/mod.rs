@@ -27,6 +27,7 @@
 //! 7. COMMAND inherits the user's standard streams and none of quorumlock's own descriptors.
 
 mod descendants;
+mod forking;
 mod handle;
 mod launcher;
 mod monitor;

@@ -11,14 +11,15 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::descendants::{Process, Scan};
-use super::{Leftover, witness};
+use super::{Leftover, forking, witness};
 use crate::clock::Instant;
 
 /// Bounds the rescans, since another user's processes cannot be killed and may fork forever.
 const MAX_PASSES: usize = 200;
 /// How long a job gets to obey STOP, for which each of its threads must be scheduled.
 const FREEZE_LIMIT: Duration = Duration::from_secs(1);
-/// An uninterruptible sleep that lasts this long is no fork in progress, but I/O or the wait after `vfork`.
+/// How long to wait for an uninterruptible sleep that is not known to be a fork. I/O and the wait after
+/// `vfork` can last indefinitely.
 const LONG_SLEEP: Duration = Duration::from_millis(20);
 
 /// The socket that the parent gave as standard input, as a descriptor that no child inherits.
@@ -197,9 +198,13 @@ impl ProcessTree {
 )]
 fn await_stop(processes: &[&Process], limit: Instant) {
     let long_asleep = Instant::now().after(LONG_SLEEP);
-    let may_fork = |state| matches!(state, 'R' | 'S') || state == 'D' && !long_asleep.has_passed();
+    let may_fork = |thread: Process| match thread.state {
+        'R' | 'S' => true,
+        'D' => !long_asleep.has_passed() || forking::may_be_in_fork(thread.pid),
+        _ => false,
+    };
     for process in processes {
-        while !limit.has_passed() && process.thread_states().any(may_fork) {
+        while !limit.has_passed() && process.threads().any(may_fork) {
             std::thread::sleep(Duration::from_micros(200));
         }
     }
