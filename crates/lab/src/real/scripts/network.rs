@@ -18,6 +18,13 @@ fn both_hold(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.finish()
 }
 
+/// `a` holds the lock until `b` has been denied. Without contention, mutual exclusion is not tested.
+fn b_waits_for_a(testbed: &mut Testbed) -> Result<(), RunError> {
+    testbed.run_to(A, Step::Works)?;
+    testbed.run_until_denied(B)?;
+    testbed.finish()
+}
+
 /// Keeps the active faults until `a` rolls back, then runs all clients.
 fn clear_faults_after_rollback(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.run_until_rollback(A)?;
@@ -123,7 +130,7 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "minority-cut",
         ttl: LONG,
-        steps: |testbed| testbed.finish(),
+        steps: b_waits_for_a,
     },
     Script {
         name: "listed-once",
@@ -154,10 +161,6 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "list-one-added",
         ttl: LONG,
-        steps: |testbed| {
-            testbed.run_to(A, Step::Works)?;
-            testbed.run_until_denied(B)?;
-            testbed.finish()
-        },
+        steps: b_waits_for_a,
     },
 ];

@@ -8,17 +8,19 @@ use crate::real::RunError;
 use crate::real::protocol::Step;
 use crate::real::testbed::Testbed;
 
-/// M1 restarts, and then M2, while `a` holds the lock.
-fn rolling_restart(testbed: &mut Testbed) -> Result<(), RunError> {
+/// Restarts masters while `a` holds the lock, one batch after another, and then starts `b`.
+///
+/// `a` reconnects only after that. If it noticed its loss first, `b` would have no holder to contend with.
+fn b_asks_after_restarts(testbed: &mut Testbed, batches: &[&[u8]]) -> Result<(), RunError> {
     testbed.run_to(A, Step::Works)?;
-    testbed.restart(&[0])?;
-    testbed.restart(&[1])
-}
+    testbed.relays_of(A).for_each(|relay| relay.refuse(true));
+    for faults in batches {
+        testbed.restart(faults)?;
+    }
 
-/// All masters restart at once.
-fn restart_all(testbed: &mut Testbed) -> Result<(), RunError> {
-    testbed.run_to(A, Step::Works)?;
-    testbed.restart(&[0, 1, 2])
+    testbed.run(B);
+    testbed.relays_of(A).for_each(|relay| relay.refuse(false));
+    testbed.finish()
 }
 
 /// Runs `steps` while `a` holds the lock, and lets it reconnect only after its last check.
@@ -60,11 +62,7 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "restart-with-quarantine",
         ttl: MEDIUM,
-        steps: |testbed| {
-            rolling_restart(testbed)?;
-            testbed.run(B);
-            testbed.finish()
-        },
+        steps: |testbed| b_asks_after_restarts(testbed, &[&[0], &[1]]),
     },
     Script {
         name: "restart-of-all",
@@ -84,11 +82,7 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "restart-of-all-strict",
         ttl: MEDIUM,
-        steps: |testbed| {
-            restart_all(testbed)?;
-            testbed.run(B);
-            testbed.finish()
-        },
+        steps: |testbed| b_asks_after_restarts(testbed, &[&[0, 1, 2]]),
     },
     Script {
         name: "two-lost-with-healing",
