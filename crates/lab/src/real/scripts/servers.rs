@@ -18,6 +18,7 @@ fn b_asks_after_restarts(testbed: &mut Testbed, batches: &[&[u8]]) -> Result<(),
         testbed.restart(faults)?;
     }
 
+    // `b` sends no request that could be awaited. The history dates its attempt from this call.
     testbed.run(B);
     testbed.relays_of(A).for_each(|relay| relay.refuse(false));
     testbed.finish()
