@@ -65,7 +65,7 @@ impl Process {
         kill_process(pid, signal).is_ok()
     }
 
-    /// The present state of each of its threads.
+    /// Its threads, in their present states.
     pub(super) fn threads(&self) -> impl Iterator<Item = Self> {
         threads(self.pid).filter_map(Self::read)
     }

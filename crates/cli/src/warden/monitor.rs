@@ -337,7 +337,10 @@ impl Warden {
             self.signal_own_group(signal);
             let is_shared = |group| group == self.first_group;
             if self.shares_group() && is_ending(number) {
-                self.tree().signal_atomically(&[signal], is_shared);
+                // The lock may be lost meanwhile, so the wait must be short beside the grace period.
+                let fork_timeout = self.grace / 4;
+                self.tree()
+                    .signal_atomically(&[signal], fork_timeout, is_shared);
             } else if self.shares_group() {
                 // The CONT that ends an atomic delivery would cancel a TSTP.
                 self.tree().signal_each(&[signal], is_shared);
@@ -379,7 +382,8 @@ impl Warden {
         }
         let is_outside = |group| tree.group.is_none() || group != tree.group;
         if self.shares_group() {
-            tree.signal_atomically(&signals, is_outside);
+            // Waiting for a slow fork would use up the job's grace period, and KILL finds the child anyway.
+            tree.signal_atomically(&signals, Duration::ZERO, is_outside);
         } else {
             tree.signal_each(&signals, is_outside);
         }

@@ -98,14 +98,18 @@ impl ProcessTree {
     /// before it, and none that is forked in answer to it.
     ///
     /// The processes are stopped meanwhile. Parents stop first and continue last, so that none finds
-    /// its child stopped.
+    /// its child stopped. A fork that sleeps in the kernel for longer than both `fork_timeout` and
+    /// [`LONG_SLEEP`] is not awaited, so its child misses the signal.
     pub(super) fn signal_atomically(
         &self,
         signals: &[Signal],
+        fork_timeout: Duration,
         selected: impl Fn(Option<Pid>) -> bool,
     ) {
         let available = self.until.map_or(FREEZE_LIMIT, |until| until.left() / 4);
         let limit = Instant::now().after(FREEZE_LIMIT.min(available));
+        let fork_limit = Instant::now().after(fork_timeout);
+
         let (mut scan, mut members, mut frozen) = (Scan::of(*self), Vec::new(), Vec::new());
         loop {
             let before = members.len();
@@ -115,7 +119,7 @@ impl ProcessTree {
                 let running = running.take_while(|_| !self.is_out_of_time());
                 let stopping = Vec::from_iter(running.filter(|it| it.signal(Signal::STOP)));
                 frozen.extend(stopping.iter().filter_map(|it| Pid::from_raw(it.pid)));
-                await_stop(&stopping, limit);
+                await_stop(&stopping, limit, fork_limit);
                 members.append(&mut new);
             });
             if members.len() == before || limit.has_passed() {
@@ -196,11 +200,12 @@ impl ProcessTree {
     clippy::disallowed_methods,
     reason = "only its parent is told when a process stops"
 )]
-fn await_stop(processes: &[&Process], limit: Instant) {
+fn await_stop(processes: &[&Process], limit: Instant, fork_limit: Instant) {
     let long_asleep = Instant::now().after(LONG_SLEEP);
     let may_fork = |thread: Process| match thread.state {
         'R' | 'S' => true,
-        'D' => !long_asleep.has_passed() || forking::may_be_in_fork(thread.pid),
+        'D' if !long_asleep.has_passed() => true,
+        'D' => !fork_limit.has_passed() && forking::may_be_in_fork(thread.pid),
         _ => false,
     };
     for process in processes {
