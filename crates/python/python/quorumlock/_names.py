@@ -14,6 +14,7 @@ from typing import Any
 
 from ._errors import InvalidArgument
 from ._monitor import log
+from ._signature import signature_of
 
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")
 _MAX_PARTS = 10_000
@@ -67,7 +68,7 @@ def _parts(value: object) -> list[object]:
 
 def formatter(template: str, function: Callable[..., object]) -> Callable[..., str]:
     """Returns a function that fills in the template from the arguments of a call."""
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     for _, field, _, _ in string.Formatter().parse(template):
         if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
             raise InvalidArgument(f"{field!r} in {template!r} is not a parameter of the function")
@@ -89,8 +90,8 @@ def warn_if_template(resource: bytes, function: Callable[..., object]) -> None:
     if not (fields := _FIELD.findall(name)):
         return
     try:
-        parameters = inspect.signature(function).parameters
-    except (NameError, TypeError, ValueError):  # An unresolved annotation, or a built-in.
+        parameters = signature_of(function).parameters
+    except (TypeError, ValueError):  # A built-in.
         return
 
     field = next((field for field in fields if field in parameters), None)

@@ -1,0 +1,77 @@
+"""Decorating reads only the parameters, so no annotation can make it fail."""
+
+import functools
+import inspect
+import sys
+
+import pytest
+
+from quorumlock._signature import signature_of
+
+# Only from 3.14 on are annotations lazy without this line.
+LAZY = "" if sys.version_info >= (3, 14) else "from __future__ import annotations\n"
+
+CALLABLES = """
+def function(payment: {0}, /, retries=3, *more, note: {0} = "", **options) -> {0}: ...
+
+@functools.wraps(function)
+def wrapper(*args: {0}, **kwargs): ...
+
+class Account:
+    def __init__(self, payment: {0}): ...
+    def __call__(self, payment: {0}, amount=1) -> Account: ...
+    @functools.cache
+    def cached(self, payment: {0}): ...
+    @classmethod
+    def open(cls, payment: {0}) -> Account: ...
+
+class Savings(Account):
+    def __new__(cls, payment: {0}, rate=2): return object.__new__(cls)
+
+account = Account(1)
+callables = [function, wrapper, functools.partial(function, note="late"), functools.cache(function)]
+callables += [Account, Savings, account, account.__call__, account.cached, Account.open]
+"""
+
+
+def define(source, **names):
+    exec(LAZY + source, names)
+    return names
+
+
+@pytest.fixture(params=["Unimported", "functools.missing", "'Account' | None", "sys.exit()"])
+def annotation(request):
+    return request.param
+
+
+def test_method_may_return_its_own_class(memory, annotation):
+    source = f"""
+class Account:
+    @memory.locked("payment:{{payment}}")
+    def charge(self, payment: {annotation}) -> Account:
+        return memory.lock("payment:7").try_acquire()
+"""
+    names = define(source, memory=memory, functools=functools, sys=sys)
+    assert names["Account"]().charge(7) is None
+
+
+def test_literal_name_with_braces_is_still_checked(memory, annotation, caplog):
+    source = f"""
+@memory.lock("{{app}}:job")
+def tagged(payment: {annotation}): return "ran"
+
+@memory.lock("payment:{{payment}}")
+def mistaken(payment: {annotation}): ...
+"""
+    assert define(source, memory=memory, functools=functools, sys=sys)["tagged"](7) == "ran"
+    assert ["'payment'" in message for message in caplog.messages] == [True]
+
+
+def test_every_kind_of_callable_keeps_its_parameters(annotation):
+    def describe(signature):
+        return [(p.name, p.kind, p.default) for p in signature.parameters.values()]
+
+    plain = define(CALLABLES.format("int"), functools=functools)["callables"]
+    failing = define(CALLABLES.format(annotation), functools=functools, sys=sys)["callables"]
+    for expected, actual in zip(plain, failing, strict=True):
+        assert describe(signature_of(actual)) == describe(inspect.signature(expected)), actual
