@@ -153,6 +153,17 @@ def older():
     return prelude
 
 
+# A busy host alone can cause these warnings. The tests that are about them use `logged`.
+IGNORE_LOAD = """
+import logging
+logging.getLogger("quorumlock").addFilter(
+    lambda record: not str(record.msg).startswith(("still waiting for", "master %s is"))
+)
+"""
+# Newer versions of Python give these for other libraries' code.
+IGNORE_OLD_CODE = ["-Wignore::DeprecationWarning", "-Wignore::SyntaxWarning"]
+
+
 class Program(subprocess.Popen):
     def expect(self, line):
         assert self.stdout.readline() == f"{line}\n"
@@ -171,9 +182,9 @@ def program(fleet, key):
     with contextlib.ExitStack() as stack:
 
         def start(code, urls=fleet.urls, before=""):
-            head = f"{before}\nimport asyncio, os, sys, threading, time, quorumlock\n"
+            head = f"{before}\nimport asyncio, os, sys, threading, time, quorumlock\n{IGNORE_LOAD}"
             head += f"redlock, key = quorumlock.Redlock({urls!r}), {key!r}\n"
-            command = [sys.executable, "-uWignore::DeprecationWarning", "-c"]
+            command = [sys.executable, "-u", *IGNORE_OLD_CODE, "-c"]
             child = Program(
                 [*command, head + textwrap.dedent(code)],
                 stdin=subprocess.PIPE,

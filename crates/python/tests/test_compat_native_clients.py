@@ -32,15 +32,20 @@ def openssl(folder, *commands):
 def version_1_client(folder, certificate):
     cert, _ = certificate
     new = "req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-    # Newer versions of OpenSSL write version 3, unless `req` is told otherwise.
+    # Newer versions of OpenSSL write version 3, unless `req` is told otherwise and has no
+    # extensions to add from its default configuration.
     help_text = subprocess.run(["openssl", "req", "-help"], capture_output=True, text=True)
     is_newer = "-x509v1" in help_text.stdout + help_text.stderr
+    sign = "req -x509v1 -config /dev/null" if is_newer else "x509 -req"
     openssl(
         folder,
         f"{new} -x509 -subj /CN=authority -keyout ca.key -out ca",
         f"{new} -subj /CN=client -keyout key -out request",
-        f"{'req -x509v1' if is_newer else 'x509 -req'} -in request -CA ca -CAkey ca.key -out crt",
+        f"{sign} -in request -CA ca -CAkey ca.key -out crt",
     )
+    text = subprocess.check_output(["openssl", "x509", "-in", f"{folder}/crt", "-noout", "-text"])
+    assert b"Version: 1 " in text
+
     options = dict(ssl_ca_certs=cert, ssl_certfile=f"{folder}/crt", ssl_keyfile=f"{folder}/key")
     return ["--tls-ca-cert-file", f"{folder}/ca"], options
 
