@@ -9,6 +9,7 @@ use crate::holder::{Holder, Observer};
 use crate::operation::Operation;
 use crate::process::{ProcessLocal, locked, refresh_id};
 use crate::request::Request;
+use crate::resource::Resource;
 use crate::settings::Settings;
 use crate::status;
 use futures_util::future::{BoxFuture, Either, FutureExt, Shared};
@@ -208,8 +209,8 @@ impl Client {
     }
 
     // This method and the following ones serve `quorumlock.testing.InMemory`.
-    fn steal(&self, resource: Vec<u8>) -> Operation {
-        self.in_memory(|masters| masters.steal(resource))
+    fn steal(&self, resource: Resource) -> Operation {
+        self.in_memory(move |masters| masters.steal(resource.name()))
     }
 
     fn fail(&self, master: usize) -> Operation {

@@ -23,6 +23,7 @@ mod notifier;
 mod operation;
 mod process;
 mod request;
+mod resource;
 mod settings;
 mod status;
 

@@ -3,6 +3,7 @@
 use crate::acquisition::Progress;
 use crate::error::Failure;
 use crate::guard::{Guard, Job};
+use crate::resource::Resource;
 use crate::settings::With;
 use pyo3::prelude::*;
 use quorumlock::any::{self, Lock, Locks};
@@ -13,7 +14,7 @@ use std::time::Duration;
 /// The attributes of a `quorumlock._request.Request`. `Redlock.lock` documents the options.
 #[derive(FromPyObject)]
 pub(crate) struct Request {
-    resources: Vec<Vec<u8>>,
+    resources: Vec<Resource>,
     pub(crate) ttl: Option<Duration>,
     wait: Option<Duration>,
     min_validity: Option<Duration>,
@@ -59,9 +60,9 @@ impl Request {
         caller: Option<usize>,
         progress: Arc<Progress>,
     ) -> Result<Guard, Failure> {
-        if let (true, [name], Some(label)) = (self.campaign, &*self.resources, &self.label) {
+        if let (true, [resource], Some(label)) = (self.campaign, &*self.resources, &self.label) {
             let election = locks
-                .election(name)?
+                .election(resource.name())?
                 .with(self.ttl, Election::ttl)
                 .with(self.wait, Election::wait);
             let guard = Box::pin(election.campaign(label)).await?.into_guard();
@@ -87,8 +88,12 @@ impl Request {
 
     pub(crate) fn build(self, locks: &Locks, progress: Arc<Progress>) -> Result<Lock, Failure> {
         let mut lock = match (locks, &*self.resources) {
-            (_, [resource]) => locks.lock(resource),
-            (Locks::Redlock(redlock), resources) => redlock.lock_all(resources).into(),
+            (Locks::Postgres(postgres), [Resource::Advisory(key)]) => postgres.lock(key).into(),
+            (_, [resource]) => locks.lock(resource.name()),
+            (Locks::Redlock(redlock), resources) => {
+                let names = resources.iter().map(Resource::name);
+                redlock.lock_all(names).into()
+            }
             _ => return Err(Failure::needs_redis("locking several resources")),
         };
         if !self.watchdog {

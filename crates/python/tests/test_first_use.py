@@ -124,6 +124,9 @@ def test_no_first_call_releases_the_gil(program, urls):
         with redlock.lock(key, once_per="day", time_zone="Europe/Berlin", offset="03:00"):
             redlock.stats()
         redlock.forget(key)
+        with contextlib.suppress(quorumlock.InvalidArgument):  # Redis has no such keys.
+            for numbers in [(os.getpid(),), (1, os.getpid())]:
+                redlock.lock(quorumlock.AdvisoryKey(*numbers)).acquire().release()
 
         with contextlib.suppress(quorumlock.InvalidArgument):  # PostgreSQL has none of these.
             with redlock.lock(key, label="label") as held:

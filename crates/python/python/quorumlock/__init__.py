@@ -12,6 +12,7 @@ See also the modules `barriers` (PostgreSQL), `compat` (redis-py's interface) an
 """
 
 from . import _initialize, _native
+from ._advisory import AdvisoryKey
 from ._client import Redlock, Stats
 from ._decorator import current
 from ._election import Election, Observer
@@ -39,6 +40,7 @@ _initialize.initialize()
 __version__ = _native.VERSION
 
 __all__ = [
+    "AdvisoryKey",
     "AlreadyDone",
     "Closed",
     "ConfigurationError",
@@ -66,3 +68,4 @@ __all__ = [
 for _name in __all__:
     if isinstance(_class := globals()[_name], type) and issubclass(_class, Error | tuple):
         _class.__module__ = __name__
+AdvisoryKey.__module__ = __name__

@@ -5,7 +5,8 @@ from datetime import datetime
 from typing import Any, Literal, NamedTuple, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
 from . import _settings
-from ._arguments import Duration, Name, duration, name, wrong_type
+from ._advisory import AdvisoryKey, Resource, redis_name, wrong_resource
+from ._arguments import Duration, Name, duration
 from ._connection import Connection
 from ._decorator import decorate
 from ._election import Election
@@ -108,13 +109,16 @@ class Redlock:
     def lock(self, resource: Resources, **options: Any) -> Lock:
         """Creates a request for one resource, or for all of a list. Nothing is sent yet.
 
+        A resource is a name, or on PostgreSQL also an `AdvisoryKey`.
+
         Durations are seconds or `timedelta`.
 
         Args:
             ttl: How long the lock outlives a crash; 30 s by default. It does not limit the work.
             wait: How long to wait for the lock; unlimited by default, and 0 tries once.
             fenced: Requests a fencing token, `Held.fence`.
-            max_hold: Stops extending after this time, so that hung work loses the lock.
+            max_hold: Stops extending after this time, so that hung work loses the lock. That
+                takes up to one more TTL.
             min_validity: Rejects an acquisition that leaves no more than this.
             watchdog: `False` turns automatic extension off. A lock from `acquire` that is never
                 released then expires after its TTL, as a cooldown.
@@ -133,22 +137,25 @@ class Redlock:
                 in the same task, or outside a task in the same greenlet or thread.
         """
         request = Request(resource, cast(LockOptions, options), offers_reentrancy=True)
+        self._connection.check_backend(request)
         return Lock(self._connection, request)
 
     def locked(
-        self, resource: str | Callable[..., Resources], **options: Unpack[LockOptions]
+        self, resource: str | AdvisoryKey | Callable[..., Resources], **options: Unpack[LockOptions]
     ) -> Callable[[Callable[P, T]], Callable[P, T]]:
         """Returns a decorator that locks a resource named after each call's arguments.
 
-        `resource` is a template such as `"payment:{payment_id}"`, or a function of the same
-        arguments. The options are those of `lock`. The decorated function gets its lock from
-        `quorumlock.current()`.
+        `resource` is a template such as `"payment:{payment_id}"`, a function of the same
+        arguments, or a fixed `AdvisoryKey`. The options are those of `lock`. The decorated function
+        gets its lock from `quorumlock.current()`.
 
         This does not tell whether a resource is locked, and its result is always true. For that,
         use `status`.
         """
+        if isinstance(resource, AdvisoryKey):
+            return self.lock(resource, **options).__call__
         if not isinstance(resource, str) and not callable(resource):
-            raise wrong_type("the resource", "a template or a function", resource)
+            raise wrong_resource("the resource", "a template or a function", resource)
         Request((), options)  # Reports a bad option at import, instead of at the first call.
 
         def decorator(function: Callable[P, T]) -> Callable[P, T]:
@@ -162,41 +169,41 @@ class Redlock:
 
         Raises `NoQuorum` if that is unknown.
         """
-        return holder_from_native(
-            wait(self._connection.client.holder(name("the resource", resource)))
-        )
+        return holder_from_native(wait(self._connection.client.holder(redis_name(resource))))
 
     async def holder_async(self, resource: Name) -> Holder | None:
         """As `holder`."""
         return holder_from_native(
-            await wait_async(self._connection.client.holder(name("the resource", resource)))
+            await wait_async(self._connection.client.holder(redis_name(resource)))
         )
 
     def status(self, resource: Name) -> Status:
         """Reads a name's lock, readers, permits, waiters and last period. Raises `NoQuorum`."""
-        reading = self._connection.client.status(name("the resource", resource))
+        reading = self._connection.client.status(redis_name(resource))
         return status_from_native(wait(reading))
 
     async def status_async(self, resource: Name) -> Status:
         """As `status`."""
-        reading = self._connection.client.status(name("the resource", resource))
+        reading = self._connection.client.status(redis_name(resource))
         return status_from_native(await wait_async(reading))
 
-    def forget(self, resource: Name, *, wait: Duration | None = None) -> datetime | None:
+    def forget(self, resource: Resource, *, wait: Duration | None = None) -> datetime | None:
         """Deletes a periodic job's record, so that it is due again. Returns that period's start.
 
         It takes the job's lock, for which it waits as `lock` does. Raises `NoQuorum` unless every
         master answers, because a remaining copy still counts.
         """
         request = Request([resource], LockOptions(wait=wait))
+        self._connection.check_backend(request)
         forgetting = self._connection.client.forget(request)
         return time_from_native(self._connection.finish(forgetting, request))
 
     async def forget_async(
-        self, resource: Name, *, wait: Duration | None = None
+        self, resource: Resource, *, wait: Duration | None = None
     ) -> datetime | None:
         """As `forget`."""
         request = Request([resource], LockOptions(wait=wait))
+        self._connection.check_backend(request)
         forgetting = self._connection.client.forget(request)
         return time_from_native(await self._connection.finish_async(forgetting, request))
 

@@ -10,7 +10,8 @@ from datetime import timedelta
 from typing import TypeVar
 
 from . import _clock, _hints, _monitor, _native
-from ._errors import Closed, Unavailable
+from ._advisory import AdvisoryKey
+from ._errors import Closed, InvalidArgument, Unavailable
 from ._request import Request
 from ._settings import Settings
 from ._wait import wait, wait_async
@@ -58,6 +59,14 @@ class Connection:
             raise Closed("the client was closed")
         self.was_used = True
         return self._client
+
+    def check_backend(self, request: Request) -> None:
+        """Refuses an advisory key on Redis, even while in-memory masters stand in for that."""
+        key = request.resources[0] if request.resources else None  # A set cannot have one.
+        if isinstance(key, AdvisoryKey) and not (
+            self.settings.is_postgres or self.settings.in_memory
+        ):
+            raise InvalidArgument(f"{key} needs PostgreSQL; on Redis masters, lock a name")
 
     def wait(self, operation: _native.Operation[T]) -> T:
         """Waits for an operation. A daemon thread that still waits at exit ends silently."""

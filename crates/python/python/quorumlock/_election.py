@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from typing import Self
 
-from ._arguments import Duration, Name, name
+from ._advisory import redis_name
+from ._arguments import Duration, Name
 from ._connection import Connection
 from ._errors import Holder, LockLost, holder_from_native
 from ._lock import Lock
@@ -41,7 +42,7 @@ class Election:
     def __init__(self, connection: Connection, resource: Name) -> None:
         self._connection = connection
         self._name = resource
-        self._resource = name("the resource", resource)
+        self._resource = redis_name(resource)
 
     def campaign(
         self,

@@ -1,7 +1,7 @@
 """A lock that has been acquired."""
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Generic, cast
+from typing import TYPE_CHECKING, Any, Generic, cast
 
 from ._arguments import Duration, Name, duration
 from ._errors import Failure, LockLost, from_native
@@ -17,6 +17,10 @@ else:
     from typing import TypeVar
 
     Fence = TypeVar("Fence", covariant=True)
+
+# A name or an `AdvisoryKey`. With the class in place of `Any`, a program that locks only names
+# would have to rule out the key to pass its type checker.
+HeldResource = Name | Any
 
 
 @dataclass(slots=True)
@@ -39,7 +43,7 @@ class Held(Generic[Fence]):
 
     def __init__(self, watch: Watch, *, in_block: bool) -> None:
         self._guard, self._watch = watch.guard, watch
-        self.resources = watch.request.names
+        self.resources: tuple[HeldResource, ...] = watch.request.names
         # The tether releases the lock when it is deallocated. That suits a block that can no
         # longer be left, but a lock from `acquire` may still be in use.
         self._tether = watch.guard.tether() if in_block else None
@@ -62,7 +66,7 @@ class Held(Generic[Fence]):
         return cast(Fence, next(iter(self.fences.values()), None))
 
     @property
-    def fences(self) -> dict[Name, int]:
+    def fences(self) -> dict[HeldResource, int]:
         """The fencing token of each resource; empty unless the lock is fenced."""
         numbers = (number for _, number in self._guard.fences())
         return dict(zip(self.resources, numbers, strict=False))

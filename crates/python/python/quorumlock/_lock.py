@@ -127,7 +127,8 @@ class Lock(Generic[Fence]):
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         decorated = decorate(function, lambda *args, **kwargs: self)
         for resource in self._request.resources:
-            warn_if_template(resource, function)
+            if isinstance(resource, bytes):
+                warn_if_template(resource, function)
         return decorated
 
     def __enter__(self) -> Held[Fence]:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from types import FunctionType, ModuleType
 from typing import Any
 
+from ._advisory import AdvisoryKey
 from ._errors import InvalidArgument
 from ._monitor import log
 from ._signature import signature_of
@@ -27,6 +28,12 @@ _warned: set[tuple[object, str]] = set()
 
 class _NameFormatter(string.Formatter):
     def convert_field(self, value: object, conversion: str | None) -> Any:
+        if isinstance(value, AdvisoryKey):
+            raise TypeError(
+                f"a template would turn {value} into a name, which is another lock; pass `locked` "
+                "a function that returns the key"
+            )
+
         converted = super().convert_field(value, conversion)
         if cause := _instability(value, str(converted)):
             raise TypeError(

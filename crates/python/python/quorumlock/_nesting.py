@@ -19,9 +19,10 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import NamedTuple, cast
 
-from ._arguments import Duration, Name
+from ._advisory import Key
+from ._arguments import Duration
 from ._errors import Failure, InvalidArgument, NoQuorum, from_native
-from ._held import Cancellation, Fence, Held
+from ._held import Cancellation, Fence, Held, HeldResource
 from ._monitor import Monitor, Watch, monitor
 from ._native import Client, Operation, Tether
 from ._owner import Owner, current_owner
@@ -42,7 +43,7 @@ class Scope(NamedTuple):
 
 
 # By scope and resource.
-_nests = weakref.WeakValueDictionary[tuple[Scope, bytes], "Nest"]()
+_nests = weakref.WeakValueDictionary[tuple[Scope, Key], "Nest"]()
 # The locks that were entered outside a task. A block may end in another context, which cannot
 # reset this one, so each new entry drops those that have ended.
 _entered: ContextVar[tuple[weakref.ref["Nest"], ...]] = ContextVar("quorumlock.entered", default=())
@@ -80,7 +81,7 @@ class Nest:
         self.cancellation = Cancellation()
         limits = (_DEFAULT_TTL, settings.max_ttl, settings.next_max_ttl)
         self._ttl = watch.request.ttl or min(filter(None, limits))
-        self._keys: list[tuple[Scope, bytes]] = []
+        self._keys: list[tuple[Scope, Key]] = []
         self._shares: list[weakref.ref[_Share]] = []
         # Any thread can leave a block, and so can a signal handler or a destructor on this one.
         self._mutex = threading.RLock()
@@ -194,7 +195,7 @@ class NestedHeld(Held[Fence]):
         return self._nest.add(self._kept)
 
     @property
-    def fences(self) -> dict[Name, int]:
+    def fences(self) -> dict[HeldResource, int]:
         numbers = (number for _, number in self._guard.fences())
         held = dict(zip(self._watch.request.resources, numbers, strict=False))
         asked = zip(self.resources, self._request.resources, strict=True)

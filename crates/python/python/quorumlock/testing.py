@@ -3,7 +3,8 @@
 from dataclasses import replace
 from datetime import timedelta
 
-from ._arguments import Duration, Name, integer, name, optional_duration, wrong_type
+from ._advisory import Resource, key_of
+from ._arguments import Duration, integer, optional_duration, wrong_type
 from ._client import Redlock
 from ._connection import Connection
 from ._settings import Settings
@@ -19,6 +20,7 @@ class InMemory(Redlock):
     """The real client on fake masters, which are numbered from 0.
 
     It ignores the environment. Locks expire in real time, and a forked child gets empty masters.
+    It takes an `AdvisoryKey` as PostgreSQL does, but also grants the options that only Redis has.
 
     Args:
         masters: How many there are.
@@ -51,13 +53,13 @@ class InMemory(Redlock):
         self._restore()
         await super().close_async(timeout)
 
-    def steal(self, resource: Name) -> None:
+    def steal(self, resource: Resource) -> None:
         """Gives the lock to another client for an hour.
 
         Its holder has lost it when this returns. One with `watchdog=False` finds out only when it
         extends or releases, like a paused process.
         """
-        wait(self._connection.client.steal(name("the resource", resource)))
+        wait(self._connection.client.steal(key_of("the resource", resource)))
 
     def fail(self, master: int) -> None:
         """Makes a master drop and refuse connections. It keeps its keys."""
