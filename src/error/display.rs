@@ -195,7 +195,9 @@ impl Error {
             ErrorKind::NotALock => {
                 write!(
                     f,
-                    "the key of {} is not a lock: it has another type or never expires (hint: inspect the key, or use a prefix)",
+                    "the key of {} is not a lock: it has another type or never expires (hint: inspect the key. \
+                     A prefix is right only if the key is no other program's lock; if it is one, \
+                     hold both locks, as the migration guide shows)",
                     self.culprit()
                 )
             }

@@ -156,7 +156,7 @@ fn key_without_expiry() {
         &fleet_after(&["SET k data"]),
         "acquire k --ttl 60s --wait 30s --quiet",
         1,
-        r#"the key of "k" is not a lock: it has another type or never expires (hint: inspect the key, or use a prefix)
+        r#"the key of "k" is not a lock: it has another type or never expires (hint: inspect the key. A prefix is right only if the key is no other program's lock; if it is one, hold both locks, as the migration guide shows)
   master 1 (@1): denied"#,
     );
 }
