@@ -297,7 +297,8 @@ fn hold(event: &Event) {
             parent: ROOT,
             p99_percent,
             warn_percent,
-            "p99 hold time exceeds the configured percentage of the TTL: use a longer TTL or shorten the work",
+            "p99 hold time exceeds the configured percentage of the TTL: if long holds are expected, \
+             set `warn_held(0)`; otherwise use a longer TTL or shorten the work",
         ),
         _ => {}
     }
