@@ -67,7 +67,7 @@
 //! | feature | adds |
 //! |---|---|
 //! | `client` (default) | everything but the protocol's state machines |
-//! | `tls` | TLS through rustls; `cargo add rustls@0.23` supplies the crypto provider. Its own redis-rs 1.x connections move from native-tls to rustls too |
+//! | `tls` | TLS through rustls; `cargo add rustls@0.23` supplies the crypto provider. The application's own redis-rs 1.x connections move from native-tls to rustls too |
 //! | `calendar` | `Schedule`: jobs per day, week or month in a time zone |
 //! | `durations` | `config::parse_duration`, and `Builder::with_env` |
 //! | `serde` | serialization of [`Parts`], deserialization of [`config::MasterList`] |

@@ -219,6 +219,7 @@ impl Lock {
     /// Stops extending the lock after this time, so it is lost when its validity ends.
     ///
     /// This bounds hung work, for which the watchdog would otherwise extend the lock forever.
+    /// The lock can outlast this time by up to one TTL.
     pub fn max_hold(mut self, longest: Duration) -> Self {
         self.max_hold = Some(longest);
         self
