@@ -1,29 +1,26 @@
-"""The examples of the migration guide, and its rollout from python-redis-lock."""
+"""The examples of the migration guide. `test_rollout.py` has its rollout."""
 
-import contextlib
 import re
-import threading
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 import redis
-import redis_lock
 
 import quorumlock
 import servers
 from quorumlock import compat
 
 PAGE = (Path(__file__).parents[3] / "docs/migrating.md").read_text()
-ROUNDS = 5
 
 
 @pytest.fixture
 def guide():
     """The names that the page defines, with the `url` and a `client` of their server."""
     with servers.redis() as master, redis.Redis.from_url(master.url) as client:
-        code = "".join(re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL))
+        code = "".join(
+            re.findall(r"test_migrating.py runs it -->\n```python\n(.*?)```", PAGE, re.DOTALL)
+        )
         code, urls = re.subn(r"redis://[\w.:]+", master.url, code)
         assert urls == 1
         names = {"client": client, "url": master.url}
@@ -59,33 +56,3 @@ def test_compat_takes_a_client_a_long_timeout_and_a_token(guide):
     assert not guide.enqueue(guide.client, "job 2")
     guide.finish(guide.client, "job 1")
     assert guide.enqueue(guide.client, "job 2")
-
-
-@pytest.mark.wide
-@pytest.mark.parametrize(
-    ("versions", "loses_updates"),
-    [(("old", "both", "both"), False), (("both", "both", "new"), False), (("old", "new"), True)],
-    ids=["first deployment", "second deployment", "control"],
-)
-def test_rollout_from_python_redis_lock(guide, versions, loses_updates):
-    client = guide.client
-    locks = {
-        "old": lambda: redis_lock.Lock(client, "account", expire=60),
-        "both": lambda: guide.both_locks(client, "account"),
-        "new": lambda: guide.redlock.lock("account"),
-    }
-    overlap = threading.Barrier(2)
-
-    def deposit(version):
-        for _ in range(ROUNDS):
-            with locks[version]():
-                balance = int(client.get("balance") or 0)
-                # If a second holder can get in, it has the time to read the same balance.
-                with contextlib.suppress(threading.BrokenBarrierError):
-                    overlap.wait(0.3)
-                overlap.reset()
-                client.set("balance", balance + 1)
-
-    with ThreadPoolExecutor(len(versions)) as pool:
-        list(pool.map(deposit, versions))
-    assert (int(client.get("balance")) < ROUNDS * len(versions)) == loses_updates
