@@ -1,11 +1,11 @@
 """Decorating reads only the parameters, so no annotation can make it fail."""
 
-import functools
 import inspect
 import sys
 
 import pytest
 
+from quorumlock import _names
 from quorumlock._signature import signature_of
 
 # Only from 3.14 on are annotations lazy without this line.
@@ -35,11 +35,11 @@ callables += [Account, Savings, account, account.__call__, account.cached, Accou
 
 
 def define(source, **names):
-    exec(LAZY + source, names)
+    exec(f"{LAZY}import functools, quorumlock\n{source}", names)
     return names
 
 
-@pytest.fixture(params=["Unimported", "functools.missing", "'Account' | None", "sys.exit()"])
+@pytest.fixture(params=["Unimported", "functools.missing", "'Account' | None", "1 / 0"])
 def annotation(request):
     return request.param
 
@@ -49,13 +49,14 @@ def test_method_may_return_its_own_class(memory, annotation):
 class Account:
     @memory.locked("payment:{{payment}}")
     def charge(self, payment: {annotation}) -> Account:
-        return memory.lock("payment:7").try_acquire()
+        return quorumlock.current().resources
 """
-    names = define(source, memory=memory, functools=functools, sys=sys)
-    assert names["Account"]().charge(7) is None
+    names = define(source, memory=memory)
+    assert names["Account"]().charge(7) == ("payment:7",)
 
 
-def test_literal_name_with_braces_is_still_checked(memory, annotation, caplog):
+def test_literal_name_with_braces_is_still_checked(memory, annotation, caplog, monkeypatch):
+    monkeypatch.setattr(_names, "_warned", set())  # Each case has the same code.
     source = f"""
 @memory.lock("{{app}}:job")
 def tagged(payment: {annotation}): return "ran"
@@ -63,7 +64,7 @@ def tagged(payment: {annotation}): return "ran"
 @memory.lock("payment:{{payment}}")
 def mistaken(payment: {annotation}): ...
 """
-    assert define(source, memory=memory, functools=functools, sys=sys)["tagged"](7) == "ran"
+    assert define(source, memory=memory)["tagged"](7) == "ran"
     assert ["'payment'" in message for message in caplog.messages] == [True]
 
 
@@ -71,7 +72,29 @@ def test_every_kind_of_callable_keeps_its_parameters(annotation):
     def describe(signature):
         return [(p.name, p.kind, p.default) for p in signature.parameters.values()]
 
-    plain = define(CALLABLES.format("int"), functools=functools)["callables"]
-    failing = define(CALLABLES.format(annotation), functools=functools, sys=sys)["callables"]
+    plain = define(CALLABLES.format("int"))["callables"]
+    failing = define(CALLABLES.format(annotation))["callables"]
     for expected, actual in zip(plain, failing, strict=True):
         assert describe(signature_of(actual)) == describe(inspect.signature(expected)), actual
+
+
+UNUSUAL = """
+def charge(self, payment: Unimported): ...
+
+class Forwarding:
+    def __call__(self, *args, **kwargs): ...
+    def __getattr__(self, name): return getattr(charge, name)
+
+class Static:
+    __call__ = staticmethod(charge)
+
+class Partial:
+    __call__ = functools.partialmethod(charge)
+
+callables = [Forwarding(), Static(), Partial(), Partial.__call__]
+"""
+
+
+def test_unusual_callable_may_name_a_type_that_is_not_imported():
+    for function in define(UNUSUAL)["callables"]:
+        assert "payment" in signature_of(function).parameters, function

@@ -98,7 +98,7 @@ def warn_if_template(resource: bytes, function: Callable[..., object]) -> None:
         return
     try:
         parameters = signature_of(function).parameters
-    except (TypeError, ValueError):  # A built-in.
+    except Exception:  # As for a built-in. A mere warning must not fail the import.
         return
 
     field = next((field for field in fields if field in parameters), None)

@@ -1,8 +1,7 @@
-"""Reads a callable's parameters without evaluating its annotations.
+"""Reads a callable's parameters, even if its annotations cannot be evaluated.
 
 From Python 3.14 on, annotations are evaluated on demand, and `inspect.signature` demands them.
-They may name a class that does not exist yet. No `annotation_format` avoids every error: each
-still evaluates an expression such as `"Account" | None`.
+They may name a class that does not exist yet.
 """
 
 import inspect
@@ -12,11 +11,22 @@ from functools import partial
 from types import FunctionType, MethodType
 from typing import Any
 
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _read = partial(inspect.signature, annotation_format=Format.STRING)
+else:
+    _read = inspect.signature
+
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
-    if sys.version_info >= (3, 14):
-        function = _without_annotations(function)
-    return inspect.signature(function)
+    try:
+        return _read(function)
+    except Exception:
+        if sys.version_info < (3, 14):
+            raise
+        # `STRING` tolerates any missing name, but not an expression like `"Account" | None`.
+        return _read(_without_annotations(function))
 
 
 def _without_annotations(target: Any) -> Any:
