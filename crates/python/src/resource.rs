@@ -31,7 +31,11 @@ impl FromPyObject<'_, '_> for Resource {
             return Ok(Self::Name(name.as_bytes().to_vec()));
         }
 
-        let numbers = resource.getattr("_numbers")?;
+        // A proxy for bytes, such as Django's lazy object, is a name too. It is tried last, because
+        // the first extraction that fails releases the GIL, and a fork at that moment can hang.
+        let Some(numbers) = resource.getattr_opt("_numbers")? else {
+            return Ok(Self::Name(resource.extract()?));
+        };
         let key = match numbers.len()? {
             1 => Key::from(numbers.extract::<(i64,)>()?.0),
             _ => Key::from(numbers.extract::<(i32, i32)>()?),

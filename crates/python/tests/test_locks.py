@@ -254,6 +254,13 @@ def test_bad_argument_names_its_cause(memory, resource, options, error, cause):
         memory.lock(resource, **options).__enter__()
 
 
+def test_a_proxy_for_bytes_is_a_name(memory):
+    from django.utils.functional import SimpleLazyObject
+
+    with memory.lock(SimpleLazyObject(lambda: b"k")), pytest.raises(quorumlock.LockHeld):
+        memory.lock("k", wait=0).acquire()
+
+
 def test_missing_in_memory_master_is_no_panic(memory):
     with pytest.raises(ValueError, match="between 0 and 2"):
         memory.fail(3)
