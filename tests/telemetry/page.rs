@@ -158,7 +158,11 @@ fn path(file: &str) -> std::path::PathBuf {
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
     let current = rows();
-    for line in include_str!("../compatibility/fixtures/metrics.txt").lines() {
+    let released = [
+        include_str!("../compatibility/fixtures/metrics.txt"),
+        include_str!("../compatibility/fixtures/2efbe1b1/metrics.txt"),
+    ];
+    for line in released.into_iter().flat_map(str::lines) {
         let words: Vec<_> = line.split(' ').collect();
         let (kind, _, labels) = current.get(words[0]).expect(line);
         assert_eq!(kind, words[1], "{line}");
