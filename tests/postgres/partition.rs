@@ -4,7 +4,7 @@
 use crate::support::completes;
 use crate::{RESPONSE_TIMEOUT, ms};
 use quorumlock::postgres::Locks;
-use quorumlock::redis::io::tcp::socket2::{SockFilter, SockRef};
+use quorumlock::redis::io::tcp::socket2::SockRef;
 use quorumlock::{Loss, Released};
 use quorumlock_masters::{Postgres, Stopwatch};
 use std::io::copy;
@@ -39,10 +39,9 @@ impl Cable {
 
     /// Makes the kernel drop all packets on the existing connections, without acknowledging them.
     fn cut(&self) {
-        // The BPF instruction `ret #0`, which accepts no byte of a packet.
-        const DROP_ALL: SockFilter = SockFilter::new(0x06, 0, 0, 0);
+        // No packet has so long a time to live. Unlike a socket filter, this needs no privilege.
         for end in &*self.ends.lock().unwrap() {
-            SockRef::from(end).attach_filter(&[DROP_ALL]).unwrap();
+            SockRef::from(end).set_min_ttl_v4(255).unwrap();
         }
     }
 }
