@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::clock::poll;
+use crate::clock::{Stopwatch, poll};
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::program::Flavour;
@@ -300,11 +300,16 @@ impl LaunchConfig {
             .stdout(Stdio::from(log.try_clone()?))
             .stderr(Stdio::from(log));
         let mut process = Process::spawn_forking(&mut command, &self.folder)?;
+        let watch = Stopwatch::start();
         let came_up = poll(START_TIMEOUT, || {
             if !process.is_running() {
                 return Some(false);
             }
-            self.is_ready(process.id(), before).then_some(true)
+
+            // The first probes are short, since a silent program may have taken the port. Later ones
+            // are longer, or a server that is slow in every reply would never count as started.
+            let timeout = PROBE_TIMEOUT.max(watch.elapsed());
+            self.is_ready(process.id(), before, timeout).then_some(true)
         });
         if came_up == Some(true) {
             return match &self.clock {
@@ -332,8 +337,8 @@ impl LaunchConfig {
     }
 
     /// Whether process `pid` is serving. Uses INFO, or the process's log if INFO is denied.
-    fn is_ready(&self, pid: u32, log_from: usize) -> bool {
-        let Ok(mut wire) = self.wire(PROBE_TIMEOUT) else {
+    fn is_ready(&self, pid: u32, log_from: usize, timeout: Duration) -> bool {
+        let Ok(mut wire) = self.wire(timeout) else {
             return false;
         };
         if wire.call(&["PING"]).is_err() {
