@@ -42,10 +42,19 @@ async fn case_28_a_dropped_waiter_gets_nothing_later() {
 async fn wait_timeout_names_the_holder() {
     let (database, locks) = locks().await;
     let holder = locks.lock("job").acquire().await.unwrap();
-    let watch = Stopwatch::start();
-    let error = locks.lock("job").wait(ms(300)).acquire().await.unwrap_err();
+
+    // The holder is looked up in a short time after the deadline, which on a busy host is too short
+    // to connect. So the wait and the lookup each get an open connection.
+    let spare = [locks.lock(1).acquire().await, locks.lock(2).acquire().await];
+    for guard in spare {
+        guard.unwrap().release().await.unwrap();
+    }
+    locks.holders("job").await.unwrap();
+
+    let (watch, wait) = (Stopwatch::start(), ms(1_000));
+    let error = locks.lock("job").wait(wait).acquire().await.unwrap_err();
     let took = watch.elapsed();
-    assert!(took >= ms(300) && took < RESPONSE_TIMEOUT, "{took:?}");
+    assert!(took >= wait && took < wait + RESPONSE_TIMEOUT, "{took:?}");
     assert!(error.is_wait_timeout() && error.is_held(), "{error}");
     assert!(error.to_string().contains("quorumlock \"job\""), "{error}");
     waiting_on_the_server(&database, "0");

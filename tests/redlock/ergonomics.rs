@@ -1,6 +1,6 @@
 //! What a new user writes first compiles, and what it prints is readable.
 
-use crate::support::{completes, connect_all, secs};
+use crate::support::{completes, connect_all, patient, secs};
 use axum::response::{IntoResponse, Response};
 use quorumlock::config::MasterList;
 use quorumlock::{Error, ErrorKind, Fault, FaultKind, Fence, Held, Loss, Redlock};
@@ -105,7 +105,7 @@ async fn debug_shows_resource_names_as_text() {
     let refusal = lock.clone().try_acquire().await.unwrap_err();
     for text in [
         format!("{lock:?}"),
-        format!("{:?}", Redlock::builder().prefix("café")),
+        format!("{:?}", patient().prefix("café")),
         format!(
             "{:?}",
             guarded::Refused::OtherResource {

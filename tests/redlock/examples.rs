@@ -144,7 +144,8 @@ fn fenced() {
 
 /// Redlock by hand and the real client exclude each other.
 mod algorithm {
-    use crate::fixture::{GENEROUS, connect_all_with, patient, prolong};
+    use crate::fixture::{GENEROUS, connect_all_with, prolong};
+    use crate::support::patient;
     use quorumlock::Released;
     use quorumlock_masters::{Fleet, Server};
     use std::io::{BufRead, BufReader};

@@ -1,6 +1,9 @@
 //! The time limits, handles and server checks that the modules share.
+//!
+//! The handles are [`patient`]. A test that needs a master to time out takes one from [`default_timeouts`].
 
-use crate::support::{await_admission, eventually, ms, secs};
+pub(crate) use crate::support::connect_all_with;
+use crate::support::{eventually, ms, patient, secs};
 use quorumlock::{Builder, Guard, InMemory, MasterAddress, Redlock, Released};
 use quorumlock_masters::{Fleet, Network, Server, Stopwatch};
 use std::future::poll_fn;
@@ -23,15 +26,9 @@ pub(crate) const GENEROUS: Duration = secs(10);
 /// For a step on a replicated group, which may have to elect a primary first.
 pub(crate) const GROUP_LIMIT: Duration = secs(30);
 
-/// Settings with a per-master timeout of twice [`GENEROUS`]. A busy host does not reach it, and a
-/// call that wrongly waits for it exceeds that limit.
-pub(crate) fn patient() -> Builder {
-    Redlock::builder().attempt_timeout(GENEROUS * 2)
-}
-
-/// The default settings for these masters.
+/// [`patient`] settings for these masters.
 pub(crate) fn builder_for(urls: impl IntoIterator<Item: Into<MasterAddress>>) -> Builder {
-    Redlock::builder().masters(urls)
+    patient().masters(urls)
 }
 
 /// Connects as an application does, so a minority of the masters may not vote yet.
@@ -44,16 +41,9 @@ pub(crate) async fn connect_with(builder: Builder) -> Redlock {
     builder.connect().await.unwrap()
 }
 
-/// As [`connect_all`](crate::support::connect_all), with other settings.
-pub(crate) async fn connect_all_with(builder: Builder) -> Redlock {
-    let redlock = connect_with(builder).await;
-    await_admission(&redlock).await;
-    redlock
-}
-
 /// Connects to every master through its relay, and clears the handshakes from the relays' logs.
 pub(crate) async fn connect_relayed(network: &Network) -> Redlock {
-    connect_relayed_with(network, Redlock::builder()).await
+    connect_relayed_with(network, patient()).await
 }
 
 /// As [`connect_relayed`], with a builder that has no masters yet.
@@ -66,17 +56,44 @@ pub(crate) async fn connect_relayed_with(network: &Network, builder: Builder) ->
     redlock
 }
 
-/// As [`connect_relayed`], with [`patient`] settings.
-pub(crate) async fn connect_patient(network: &Network) -> Redlock {
-    connect_relayed_with(network, patient()).await
-}
-
 /// Connects a blocking handle, and waits for each master.
 pub(crate) fn connect_blocking(fleet: &Fleet) -> quorumlock::blocking::Redlock {
-    let redlock = quorumlock::blocking::Redlock::connect(fleet.urls()).unwrap();
+    connect_blocking_with(fleet, patient())
+}
+
+fn connect_blocking_with(fleet: &Fleet, builder: Builder) -> quorumlock::blocking::Redlock {
+    let builder = builder.masters(fleet.urls());
+    let redlock = quorumlock::blocking::Redlock::connect_with(builder).unwrap();
     let status = redlock.status("warm").unwrap();
     assert_eq!(status.answered(), fleet.iter().count());
     redlock
+}
+
+/// The same handles with the library's own timeouts, for tests in which a master hangs or is late.
+pub(crate) mod default_timeouts {
+    use super::{connect_all_with, connect_blocking_with, connect_relayed_with, connect_with};
+    use quorumlock::{Builder, MasterAddress, Redlock};
+    use quorumlock_masters::{Fleet, Network};
+
+    pub(crate) fn builder_for(urls: impl IntoIterator<Item: Into<MasterAddress>>) -> Builder {
+        Redlock::builder().masters(urls)
+    }
+
+    pub(crate) async fn connect(urls: impl IntoIterator<Item: Into<MasterAddress>>) -> Redlock {
+        connect_with(builder_for(urls)).await
+    }
+
+    pub(crate) async fn connect_all(urls: impl IntoIterator<Item = String>) -> Redlock {
+        connect_all_with(builder_for(urls)).await
+    }
+
+    pub(crate) async fn connect_relayed(network: &Network) -> Redlock {
+        connect_relayed_with(network, Redlock::builder()).await
+    }
+
+    pub(crate) fn connect_blocking(fleet: &Fleet) -> quorumlock::blocking::Redlock {
+        connect_blocking_with(fleet, Redlock::builder())
+    }
 }
 
 /// Whether the condition comes to hold within [`SOON`]. Does not block the runtime.

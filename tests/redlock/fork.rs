@@ -3,8 +3,7 @@
 //! The test runs alone in a subprocess, so that the fork does not cut off other tests' threads.
 #![cfg(unix)]
 
-use crate::fixture::SHORTLY;
-use crate::support::connect_all;
+use crate::fixture::{SHORTLY, default_timeouts};
 use fork::Fork;
 use quorumlock::{ErrorKind, Guard, Loss, Owner, Redlock, Released, blocking};
 use quorumlock_masters::{Fleet, Relay, eventually};
@@ -30,7 +29,7 @@ fn r30_a_forked_child_holds_nothing_and_sends_nothing() {
         .build()
         .unwrap();
     let (redlock, guard) = runtime.block_on(async {
-        let redlock = connect_all(relays.iter().map(Relay::url)).await;
+        let redlock = default_timeouts::connect_all(relays.iter().map(Relay::url)).await;
         let guard = redlock.lock("a").ttl(LONG).acquire().await.unwrap();
         (redlock, guard)
     });

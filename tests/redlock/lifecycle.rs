@@ -1,6 +1,7 @@
 //! The whole life of one lock on real masters: acquire, hold, extend, release.
 
-use crate::fixture::{SHORTLY, connect_with, patient, prolong};
+use crate::fixture::{SHORTLY, connect_with, prolong};
+use crate::support::patient;
 use quorumlock::{ErrorKind, Redlock, Released};
 use quorumlock_masters::Fleet;
 use std::time::Duration;

@@ -6,9 +6,9 @@
 #![cfg(target_os = "linux")]
 #![expect(clippy::print_stdout, reason = "reports the waits that it measured")]
 
-use crate::fixture::{GENEROUS, within};
+use crate::fixture::{GENEROUS, default_timeouts, within};
 use crate::support::netns::{drop_packets, passed_in_own_namespace};
-use crate::support::{block_on, connect_all, eventually, ms, secs};
+use crate::support::{block_on, eventually, ms, secs};
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -115,13 +115,13 @@ fn lost_packets_give_no_second_holder_and_on_a_minority_cost_no_lock() {
 
     block_on(async {
         let fleet = Fleet::start(3);
-        let leading = connect_all(fleet.urls()).await;
+        let leading = default_timeouts::connect_all(fleet.urls()).await;
         let leader = leading.lock("leader").ttl(TTL).acquire().await.unwrap();
 
         let record = Arc::new(Record::default());
         let mut contenders = JoinSet::new();
         for _ in 0..CLIENTS {
-            let redlock = connect_all(fleet.urls()).await;
+            let redlock = default_timeouts::connect_all(fleet.urls()).await;
             for name in 0..NAMES.len() {
                 contenders.spawn(contend(redlock.clone(), name, Arc::clone(&record)));
             }

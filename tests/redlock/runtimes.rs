@@ -1,6 +1,7 @@
 //! A handle works from any runtime: one after another, two at once, and after the one that built it has ended.
 
-use crate::fixture::{SHORTLY, SOON, connect_with, patient};
+use crate::fixture::{SHORTLY, SOON, connect_with};
+use crate::support::patient;
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, Stopwatch, eventually, pause};
 use std::sync::OnceLock;

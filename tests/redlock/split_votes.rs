@@ -1,12 +1,12 @@
 //! Simultaneous single tries elect a winner, and the winner takes the masters that it missed.
 
-use crate::fixture::{GENEROUS, builder_for, connect_all_with, connect_with};
+use crate::fixture::{GENEROUS, connect_all_with, connect_with, default_timeouts};
 use crate::support::{ms, secs};
 use quorumlock::{Builder, ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Relay, Rule, eventually};
 
 fn long_timeouts(urls: Vec<String>) -> Builder {
-    let builder = builder_for(urls).max_ttl(secs(600));
+    let builder = default_timeouts::builder_for(urls).max_ttl(secs(600));
     builder.attempt_timeout(GENEROUS).connect_timeout(GENEROUS)
 }
 

@@ -3,7 +3,7 @@
 
 pub(crate) mod netns;
 
-use quorumlock::{Membership, Redlock};
+use quorumlock::{Builder, Membership, Redlock};
 use quorumlock_masters::{Flavour, Server, ServerBuilder, Stopwatch};
 use std::process::Command;
 use std::time::Duration;
@@ -14,6 +14,15 @@ pub(crate) const fn ms(millis: u64) -> Duration {
 
 pub(crate) const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
+}
+
+/// The timeout for a request or a connect, where it is not the test's subject. A busy host does not
+/// reach it, and a call that wrongly waits for it exceeds the limit of [`completes`].
+pub(crate) const PATIENCE: Duration = secs(20);
+
+/// The default settings, but with [`PATIENCE`] for both timeouts.
+pub(crate) fn patient() -> Builder {
+    Redlock::builder().attempt_timeout(PATIENCE)
 }
 
 /// Runs the calling test in a child process, for tests that fork or count threads.
@@ -85,7 +94,7 @@ pub(crate) fn block_on<F: Future>(test: F) -> F::Output {
         .block_on(test)
 }
 
-/// The installed kinds of server. `./check` reports the missing ones as skipped.
+/// The installed kinds of server. `./check --all` reports the missing ones as skipped.
 pub(crate) fn flavours() -> Vec<Flavour> {
     let found = Flavour::all_available();
     assert!(!found.is_empty(), "no Redis or Valkey server is installed");
@@ -101,9 +110,14 @@ pub(crate) async fn await_admission(redlock: &Redlock) {
     assert!(done, "{:?}", redlock.memberships());
 }
 
-/// Connects with default settings to masters that are all healthy, and waits for each of them.
+/// Connects with [`patient`] settings to masters that are all healthy, and waits for each of them.
 pub(crate) async fn connect_all(urls: impl IntoIterator<Item = String>) -> Redlock {
-    let redlock = Redlock::connect(urls).await.unwrap();
+    connect_all_with(patient().masters(urls)).await
+}
+
+/// As [`connect_all`], with other settings.
+pub(crate) async fn connect_all_with(builder: Builder) -> Redlock {
+    let redlock = builder.connect().await.unwrap();
     await_admission(&redlock).await;
     redlock
 }

@@ -1,6 +1,7 @@
 //! Metrics count exactly the events that occurred.
 
 use crate::subscriber::LoggedEvent;
+use crate::support::patient;
 use crate::{connect, flush_events, ms, secs, watch};
 use quorumlock::Redlock;
 use quorumlock_masters::{Fleet, MARKER, Relay, Rule};
@@ -135,7 +136,7 @@ async fn fences_that_may_repeat_are_counted_and_warned_of() {
             .command(&[b"SET", MARKER, marker.as_bytes()])
             .unwrap();
     }
-    let builder = Redlock::builder().masters(fleet.urls());
+    let builder = patient().masters(fleet.urls());
     let redlock = builder.fence_jump(false).connect().await.unwrap();
     let guard = redlock.lock("a").fenced().acquire().await.unwrap();
     assert!(guard.fence_may_repeat());

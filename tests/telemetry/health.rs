@@ -1,6 +1,6 @@
 //! What a subscriber at INFO learns of failing masters, long waits and unconfirmed releases.
 
-use crate::support::eventually;
+use crate::support::{connect_all_with, eventually};
 use crate::{SOON, Watch, connect, flush_events, ms, secs, watch};
 use quorumlock::Redlock;
 use quorumlock_masters::{Fleet, Server};
@@ -56,7 +56,7 @@ async fn attempt_until(
 async fn a_master_is_logged_once_when_it_fails_and_once_when_it_recovers() {
     let watch = watch().await;
     let fleet = Fleet::start(3);
-    let redlock = connect(&fleet).await;
+    let redlock = connect_all_with(Redlock::builder().masters(fleet.urls())).await;
     let recovered = "INFO master has recovered";
     let limit_memory = |bytes| {
         fleet[0]

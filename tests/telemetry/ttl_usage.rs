@@ -1,7 +1,7 @@
 //! The warning that locks are held for too great a share of their TTL.
 
+use crate::support::patient;
 use crate::{flush_events, ms, watch};
-use quorumlock::Redlock;
 use quorumlock_masters::Fleet;
 use tracing::Level;
 
@@ -11,7 +11,7 @@ const TTL: std::time::Duration = ms(2_000);
 async fn warnings(percent: Option<u32>) -> (Vec<u32>, Option<u32>) {
     let watch = watch().await;
     let fleet = Fleet::start(1);
-    let builder = Redlock::builder().masters(fleet.urls());
+    let builder = patient().masters(fleet.urls());
     let builder = match percent {
         Some(percent) => builder.warn_held(percent),
         None => builder,

@@ -31,6 +31,10 @@ class Fleet:
         self.urls = [master.url for master in masters]
         self.clients = [redis.Redis.from_url(url) for url in self.urls]
 
+    def options(self, urls):
+        """These masters never hang, so their clients get generous timeouts."""
+        return {"timeout": 20} if urls == self.urls else {}
+
     def count(self, key):
         return sum(client.exists(key) for client in self.clients)
 
@@ -49,7 +53,8 @@ class Fleet:
 def fleet():
     with servers.masters(3) as masters:
         fleet = Fleet(masters)
-        with quorumlock.Redlock(fleet.urls) as redlock, redlock.lock("admit the masters"):
+        redlock = quorumlock.Redlock(fleet.urls, **fleet.options(fleet.urls))
+        with redlock, redlock.lock("admit the masters"):
             yield fleet
 
 
@@ -85,14 +90,14 @@ def urls(request, fleet, database):
 
 @pytest.fixture
 def redlock(fleet):
-    with quorumlock.Redlock(fleet.urls) as client:
+    with quorumlock.Redlock(fleet.urls, **fleet.options(fleet.urls)) as client:
         yield client
 
 
 @pytest.fixture
-def either(urls):
+def either(urls, fleet):
     """A client of each backend in turn."""
-    with quorumlock.Redlock(urls) as client:
+    with quorumlock.Redlock(urls, **fleet.options(urls)) as client:
         yield client
 
 
@@ -182,8 +187,9 @@ def program(fleet, key):
     with contextlib.ExitStack() as stack:
 
         def start(code, urls=fleet.urls, before=""):
+            options = fleet.options(urls)
             head = f"{before}\nimport asyncio, os, sys, threading, time, quorumlock\n{IGNORE_LOAD}"
-            head += f"redlock, key = quorumlock.Redlock({urls!r}), {key!r}\n"
+            head += f"redlock, key = quorumlock.Redlock({urls!r}, **{options!r}), {key!r}\n"
             command = [sys.executable, "-u", *IGNORE_OLD_CODE, "-c"]
             child = Program(
                 [*command, head + textwrap.dedent(code)],

@@ -3,7 +3,8 @@
 
 use super::{fault, faults, ms, secs, without_quarantine};
 use crate::fixture::{SHORTLY, connect_with};
-use quorumlock::{ErrorKind, FaultKind, Redlock, Released, Restarts};
+use crate::support::patient;
+use quorumlock::{ErrorKind, FaultKind, Released, Restarts};
 use quorumlock_masters::{Close, Fleet, Relay, Stopwatch};
 
 /// The second address becomes reachable only after the handle is in use. From then on, neither
@@ -72,7 +73,7 @@ async fn case_34_removed_duplicate_blocks_no_master() {
     let fleet = Fleet::start(2);
     let relay = Relay::to(fleet[0].address());
     let urls = [fleet[0].url(), relay.url(), fleet[1].url()];
-    let builder = Redlock::builder().masters(urls).restarts(Restarts::Off);
+    let builder = patient().masters(urls).restarts(Restarts::Off);
     let redlock = builder.build().unwrap();
     let both_excluded = async || {
         let status = redlock.status("a").await.unwrap();

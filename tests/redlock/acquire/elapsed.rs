@@ -1,7 +1,8 @@
 //! Late quorums and expired locks.
 
 use super::{ms, secs};
-use crate::fixture::{SHORTLY, SOON, connect, patient};
+use crate::fixture::{SHORTLY, SOON, connect};
+use crate::support::patient;
 use quorumlock::{ErrorKind, Loss, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
 

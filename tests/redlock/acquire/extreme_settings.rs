@@ -2,6 +2,7 @@
 
 use super::{ms, secs};
 use crate::fixture::SHORTLY;
+use crate::support::patient;
 use quorumlock::{Builder, ErrorKind, Parts, Redlock, Released};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::time::Duration;
@@ -39,7 +40,7 @@ async fn check_works(fleet: &Fleet, configure: impl Fn(Builder) -> Builder) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_usual_ttl_is_no_longer_than_the_longest() {
     let fleet = Fleet::start(1);
-    let builder = Redlock::builder().masters(fleet.urls());
+    let builder = patient().masters(fleet.urls());
     let redlock = builder.max_ttl(secs(10)).connect().await.unwrap();
     let guard = redlock.lock("a").acquire().await.unwrap();
     assert!(guard.remaining() > secs(5) && guard.remaining() < secs(10));
@@ -63,7 +64,7 @@ async fn case_30_zero_and_inverted_backoff_bounds_work() {
 async fn case_30_pauses_longer_than_the_wait() {
     let fleet = Fleet::start(3);
     for (first, cap) in [(Duration::MAX, Duration::MAX), (secs(60), Duration::ZERO)] {
-        let builder = Redlock::builder().masters(fleet.urls());
+        let builder = patient().masters(fleet.urls());
         let redlock = builder.retry(first, cap).connect().await.unwrap();
         for server in fleet.iter() {
             server
@@ -132,7 +133,7 @@ async fn case_30_waits_and_holds_at_their_limits() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_30_an_extension_leaves_what_was_asked_for_under_the_greatest_drift() {
     let fleet = Fleet::start(3);
-    let builder = Redlock::builder().masters(fleet.urls());
+    let builder = patient().masters(fleet.urls());
     let redlock = builder.drift_ppm(500_000).connect().await.unwrap();
     let guard = redlock.lock("a").acquire().await.unwrap();
     let left = guard.extend(secs(20)).await.unwrap();

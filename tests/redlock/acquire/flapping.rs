@@ -1,7 +1,7 @@
 //! With flapping connections, no attempt is denied by a key left from an earlier one.
 
 use super::{ms, secs};
-use crate::fixture::{SHORTLY, connect};
+use crate::fixture::{SHORTLY, connect, default_timeouts};
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Close, Fleet, Relay, Stopwatch, eventually, pause};
 use std::sync::Arc;
@@ -95,7 +95,7 @@ async fn case_18_truncated_reply_leaves_no_blocking_key() {
     let fleet = Fleet::start(3);
     let relays = relays(&fleet);
     let urls: Vec<_> = relays.iter().map(|relay| relay.url()).collect();
-    let redlock = connect(&urls).await;
+    let redlock = default_timeouts::connect(&urls).await;
     for bytes in 0..5 {
         let all_connected = async || redlock.status("a").await.unwrap().answered() == 3;
         let watch = Stopwatch::start();

@@ -1,7 +1,8 @@
 //! Boundary values of durations and names either work or are rejected before anything is sent.
 
 use super::{ms, secs};
-use crate::fixture::{SHORTLY, connect};
+use crate::fixture::{SHORTLY, connect, default_timeouts};
+use crate::support::patient;
 use quorumlock::{BadInput, Error, ErrorKind, Parts, Redlock, Released};
 use quorumlock_masters::{Fleet, MARKER, Relay, Request, Rule, ScriptedMaster, eventually};
 use std::error::Error as _;
@@ -105,7 +106,7 @@ async fn case_29_the_validity_of_the_shortest_locks_never_exceeds_the_ttl() {
     let fleet = Fleet::start(3);
     let relays: Vec<_> = fleet.iter().map(|of| Relay::to(of.address())).collect();
     let urls: Vec<_> = relays.iter().map(Relay::url).collect();
-    let redlock = connect(&urls).await;
+    let redlock = default_timeouts::connect(&urls).await;
     let mut granted = 0;
     for delay in [0, 1, 2, 5, 10, 50] {
         relays
@@ -138,7 +139,7 @@ async fn case_29_the_validity_of_the_shortest_locks_never_exceeds_the_ttl() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_29_the_longest_ttl_of_all_works_on_a_real_server() {
     let fleet = Fleet::start(1);
-    let builder = Redlock::builder().masters(fleet.urls());
+    let builder = patient().masters(fleet.urls());
     let redlock = builder.max_ttl(Duration::MAX).connect().await.unwrap();
     let century = secs(100 * 365 * 24 * 60 * 60);
     let guard = redlock.lock("a").ttl(century).try_acquire().await.unwrap();

@@ -5,14 +5,21 @@ use super::faulty_masters::{
     FaultyMaster, real_busy, real_demoted, real_killed, real_misconfigured, real_out_of_memory,
     real_password, real_rights, real_stopped, real_without_replicas, relayed, slow,
 };
-use super::{faults, ms, secs, without_quarantine};
-use crate::fixture::{SHORTLY, connect, connect_with};
-use quorumlock::{ErrorKind, FaultKind, KeyState, Redlock, Released, Restarts, Status};
+use super::{faults, ms, secs};
+use crate::fixture::{SHORTLY, connect, connect_with, default_timeouts};
+use quorumlock::{
+    Builder, ErrorKind, FaultKind, KeyState, MasterAddress, Redlock, Released, Restarts, Status,
+};
 use quorumlock_masters::{
     ConnectFault, Fault, FaultRule, Fleet, Reply, Rule, Stopwatch, eventually,
 };
 
 const ROUNDS: usize = 15;
+
+/// Settings for masters that may be silent, or down from the start.
+fn without_quarantine(urls: impl IntoIterator<Item: Into<MasterAddress>>) -> Builder {
+    default_timeouts::builder_for(urls).restarts(Restarts::Off)
+}
 
 /// One acquisition and release.
 async fn cycle(redlock: &Redlock, resource: &str, expected_grants: usize) {

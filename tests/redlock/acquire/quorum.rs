@@ -1,9 +1,9 @@
 //! The quorum is a majority of the configured masters, and errors identify the conflict.
 
 use super::{fault, faults, ms, secs, without_quarantine};
-use crate::fixture::{SHORTLY, connect, connect_with};
-use crate::support::await_admission;
-use quorumlock::{Answer, ErrorKind, FaultKind, KeyState, Redlock, Released, Verdict};
+use crate::fixture::{SHORTLY, connect, connect_with, default_timeouts};
+use crate::support::{await_admission, patient};
+use quorumlock::{Answer, ErrorKind, FaultKind, KeyState, Released, Verdict};
 use quorumlock_masters::{Fleet, Relay, Stopwatch, eventually};
 use std::error::Error as _;
 
@@ -35,7 +35,7 @@ async fn case_01_a_master_that_comes_up_later_joins_by_itself() {
     fleet[4].kill();
     // An incomplete new deployment is quarantined for the maximum TTL, as is a restarted master
     // (R25).
-    let builder = Redlock::builder().masters(fleet.urls());
+    let builder = patient().masters(fleet.urls());
     let redlock = builder.max_ttl(secs(1)).connect().await.unwrap();
     let lock = redlock.lock("a").ttl(secs(1)).wait(secs(10));
     let guard = lock.clone().acquire().await.unwrap();
@@ -73,7 +73,7 @@ async fn case_17_a_retry_is_not_blocked_by_its_own_earlier_attempt() {
     let fleet = Fleet::start(3);
     let relay = Relay::to(fleet[2].address());
     let urls = [fleet[0].url(), fleet[1].url(), relay.url()];
-    let builder = Redlock::builder().masters(urls).retry(ms(100), ms(100));
+    let builder = patient().masters(urls).retry(ms(100), ms(100));
     let redlock = builder.connect().await.unwrap();
     for server in &fleet[..2] {
         server
@@ -169,12 +169,15 @@ async fn case_37_distinguishes_held_from_unavailable() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_38_the_holder_is_known_while_a_master_is_down() {
     let fleet = Fleet::start(3);
-    let redlock = connect(fleet.urls()).await;
+    let redlock = default_timeouts::connect(fleet.urls()).await;
     await_admission(&redlock).await;
     let guard = redlock.lock("a").acquire().await.unwrap();
     assert!(eventually(SHORTLY, || fleet.holders("a") == [0, 1, 2]));
     fleet[0].kill();
-    for client in [redlock.clone(), connect(fleet.urls()).await] {
+    for client in [
+        redlock.clone(),
+        default_timeouts::connect(fleet.urls()).await,
+    ] {
         let status = client.status("a").await.unwrap();
         let held = Verdict::Held {
             token: guard.token().into(),

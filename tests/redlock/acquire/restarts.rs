@@ -1,7 +1,8 @@
 //! Servers that forget scripts, or everything, under a held lock.
 
 use super::{ms, secs};
-use crate::fixture::{SHORTLY, SOON, connect_all_with, patient};
+use crate::fixture::{SHORTLY, SOON, connect_all_with};
+use crate::support::patient;
 use quorumlock::{ErrorKind, Guard, Redlock, Released};
 use quorumlock_masters::{Flavour, Fleet, Server, Stopwatch, eventually};
 

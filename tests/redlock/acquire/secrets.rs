@@ -1,8 +1,8 @@
 //! Passwords appear in no error or debug output.
 
 use super::{ms, secs};
-use crate::fixture::{SHORTLY, connect};
-use crate::support::eventually;
+use crate::fixture::{SHORTLY, default_timeouts};
+use crate::support::{eventually, patient};
 use quorumlock::{MasterAddress, Redlock, WakeUps};
 use quorumlock_masters::{Fault, Fleet, ScriptedMaster, Server};
 use std::error::Error;
@@ -44,7 +44,7 @@ async fn case_35_no_password_in_the_life_of_a_lock() {
         server.command(&user).unwrap();
     }
     let urls = fleet.iter().map(|server| with_secret(server.address()));
-    let builder = Redlock::builder().masters(urls.clone());
+    let builder = patient().masters(urls.clone());
     check_debug(&builder);
     let redlock = builder.connect().await.unwrap();
     check_debug(&redlock);
@@ -94,7 +94,7 @@ async fn case_35_no_password_where_it_is_wrong_or_the_master_unusable() {
     scripted.on_connect(Some(quorumlock_masters::ConnectFault::Garbage(
         b"HTTP/1.1 400\r\n\r\n".to_vec(),
     )));
-    let redlock = connect(&urls).await;
+    let redlock = default_timeouts::connect(&urls).await;
     let error = redlock.lock("a").try_acquire().await.unwrap_err();
     assert!(error.is_unreachable(), "{error}");
     check_error(&error);
@@ -124,9 +124,10 @@ async fn case_35_no_beginning_of_a_password_that_a_server_cuts() {
             "ERR unknown command 'HELLO', with args beginning with: {echoed}' "
         )),
     );
-    let redlock = connect([format!("redis://u:{long}@{}", master.address())]).await;
+    let redlock =
+        default_timeouts::connect([format!("redis://u:{long}@{}", master.address())]).await;
     let guard = redlock.lock("a").acquire().await.unwrap();
-    let other = connect([format!("redis://u:{long}@{}", master.address())]).await;
+    let other = default_timeouts::connect([format!("redis://u:{long}@{}", master.address())]).await;
     check_error(&other.lock("a").wait(ms(200)).acquire().await.unwrap_err());
     // On a busy host, that wait can end before it has tried to subscribe.
     let waiter = tokio::spawn(other.lock("a").acquire());

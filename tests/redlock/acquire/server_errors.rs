@@ -2,8 +2,8 @@
 
 use super::faulty_masters::{run, url_of_user};
 use super::{fault, faults, ms, secs};
-use crate::fixture::{SHORTLY, connect, connect_all_with, patient};
-use crate::support::await_admission;
+use crate::fixture::{SHORTLY, connect, connect_all_with, default_timeouts};
+use crate::support::{await_admission, patient};
 use quorumlock::{ErrorKind, FaultKind, Released};
 use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster, Stopwatch, eventually};
 
@@ -59,7 +59,7 @@ fn urls_with_rights(fleet: &Fleet, rights: &[String]) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_36_a_script_without_the_right_to_delete_is_no_permission() {
     let fleet = Fleet::start(3);
-    let redlock = connect(urls_with_rights(&fleet, &all_but(&["del"]))).await;
+    let redlock = default_timeouts::connect(urls_with_rights(&fleet, &all_but(&["del"]))).await;
     await_admission(&redlock).await;
     let guard = redlock.lock("a").acquire().await.unwrap();
     // A master without the key would deny instead of reporting the missing permission.
@@ -130,7 +130,7 @@ async fn case_36_loading_and_busy_pass_by() {
     ] {
         let masters: Vec<_> = (0..3).map(|_| ScriptedMaster::start()).collect();
         let urls: Vec<_> = masters.iter().map(ScriptedMaster::url).collect();
-        let redlock = connect(&urls).await;
+        let redlock = default_timeouts::connect(&urls).await;
         let fault = Fault::error(text);
         let rules: Vec<_> = masters[1..]
             .iter()
@@ -159,7 +159,7 @@ async fn case_36_loading_and_busy_pass_by() {
 async fn case_36_a_lasting_fault_of_a_minority_does_not_end_the_wait() {
     let masters: Vec<_> = (0..3).map(|_| ScriptedMaster::start()).collect();
     let urls: Vec<_> = masters.iter().map(ScriptedMaster::url).collect();
-    let redlock = connect(&urls).await;
+    let redlock = default_timeouts::connect(&urls).await;
     masters[1].reply_to("SET", Fault::error("NOPERM no right to 'set'"));
     masters[2].rule(FaultRule::on("SET", Fault::error("BUSY a script")).times(3));
     let lock = redlock.lock("a").wait(secs(20));

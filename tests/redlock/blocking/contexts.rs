@@ -1,6 +1,6 @@
 //! The contexts from which blocking methods may be called, and their cleanup.
 
-use crate::fixture::{SOON, assert_no_keys, connect_blocking};
+use crate::fixture::{SOON, assert_no_keys, connect_blocking, default_timeouts};
 use crate::support::ms;
 use quorumlock::ErrorKind;
 use quorumlock::blocking::Redlock;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Everything from building to dropping, in one go.
 fn whole_life(fleet: &Fleet) {
-    let redlock = connect_blocking(fleet);
+    let redlock = default_timeouts::connect_blocking(fleet);
     let guard = redlock.lock("a").wait(SOON).acquire().unwrap();
     assert!(guard.extend(ms(1_000)).is_ok() && guard.held().loss().is_none());
     drop(redlock);

@@ -1,7 +1,7 @@
 //! Statistics and maintenance calls work on a thread without a runtime.
 
 use crate::fixture::{SOON, connect_blocking};
-use crate::support::ms;
+use crate::support::{ms, patient};
 use quorumlock::blocking::Redlock;
 use quorumlock::{Answer, MasterAnswer, Membership, Restarts};
 use quorumlock_masters::{Fleet, MARKER, eventually};
@@ -35,7 +35,7 @@ fn refusals_are_reported_and_counted() {
 #[test]
 fn masters_are_maintained() {
     let fleet = Fleet::start(3);
-    let settings = Redlock::builder().masters(fleet.urls());
+    let settings = patient().masters(fleet.urls());
     let redlock = Redlock::connect_with(settings.next_max_ttl(ms(90_000))).unwrap();
     // Connecting returns at the quorum.
     let all_vote = || redlock.memberships() == [Membership::Member; 3];

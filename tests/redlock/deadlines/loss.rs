@@ -1,7 +1,7 @@
 //! A loss is signalled before the validity ends, or soon after a stopped process resumes (R15).
 
-use crate::fixture::{PROMPTLY, SOON, assert_emptied, connect_with, patient, paused};
-use crate::support::ms;
+use crate::fixture::{PROMPTLY, SOON, assert_emptied, connect_with, paused};
+use crate::support::{ms, patient};
 use quorumlock::Loss;
 use quorumlock_masters::{ClientProcess, Fleet, Server, Stopwatch, eventually, hear, pause, say};
 use std::env;

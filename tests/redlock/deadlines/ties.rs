@@ -1,9 +1,7 @@
 //! Ties and silent majorities are settled, at once or at the per-master timeout (case 22).
 
-use crate::fixture::{
-    PROMPTLY, ROUNDING, SOON, connect_all_with, patient, steal_in_memory, stored,
-};
-use crate::support::{await_admission, block_on, ms};
+use crate::fixture::{PROMPTLY, ROUNDING, SOON, connect_all_with, steal_in_memory, stored};
+use crate::support::{await_admission, block_on, ms, patient};
 use quorumlock::{Builder, ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::time::Duration;

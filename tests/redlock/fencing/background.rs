@@ -1,7 +1,7 @@
 //! Durability of fencing tokens, and background updates of lagging counters.
 
 use super::{acquire_fenced, counter, counters, ms, number, set_counter};
-use crate::fixture::{SOON, assert_no_locks, connect_relayed, soon};
+use crate::fixture::{SOON, assert_no_locks, default_timeouts, soon};
 use crate::support::connect_all;
 use quorumlock::Released;
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
@@ -44,7 +44,7 @@ async fn a_master_that_denied_is_raised_in_the_background() {
     let network = Network::start(3);
     // M2 is slow, so that the denial comes before the quorum.
     network.relays[1].answers(Rule::Delay(ms(20)));
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let theirs = ["SET", "a", "theirs", "PX", "60000"];
     drop(network[2].command(&theirs).unwrap());
     for server in network.iter().take(2) {
@@ -68,7 +68,7 @@ async fn a_master_that_denied_is_raised_in_the_background() {
 #[tokio::test]
 async fn a_late_grant_that_is_behind_is_raised() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     for (server, number) in network.iter().zip([6, 6, 2]) {
         set_counter(server, "a", number);
     }
@@ -92,7 +92,7 @@ async fn a_late_grant_that_is_behind_is_raised() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_16_a_late_fenced_set_does_not_survive_the_guard() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     for turn in 1..=3 {
         network.relays[2].requests(Rule::Hold);
         let guard = acquire_fenced(redlock.lock("a")).await;
@@ -108,7 +108,7 @@ async fn case_16_a_late_fenced_set_does_not_survive_the_guard() {
 #[tokio::test]
 async fn close_drains_raises_and_says_what_is_left() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let theirs = ["SET", "a", "theirs", "PX", "60000"];
     drop(network[2].command(&theirs).unwrap());
     set_counter(&network[0], "a", 8);
@@ -134,7 +134,7 @@ async fn close_drains_raises_and_says_what_is_left() {
 #[tokio::test]
 async fn pending_counter_updates_are_coalesced() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     network.relays[2].answers(Rule::Delay(ms(8)));
     for _ in 0..60 {
         drop(acquire_fenced(redlock.lock("a")).await);

@@ -1,7 +1,7 @@
 //! What a fenced acquisition sends, and what its second round refuses.
 
 use super::{acquire_fenced, counter, counters, is_fenced_set, is_raise, ms, number, set_counter};
-use crate::fixture::{SOON, assert_no_locks, connect_relayed, soon};
+use crate::fixture::{SOON, assert_no_locks, connect_relayed, default_timeouts, soon};
 use quorumlock::{Answer, ErrorKind, Released};
 use quorumlock_masters::{MARKER, Network, Request, Rule};
 use std::future::{Future, poll_fn};
@@ -30,7 +30,7 @@ async fn where_counters_agree_it_is_one_command_a_master() {
 #[tokio::test]
 async fn only_used_grants_are_raised() {
     let network = Network::start(5);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     for (server, number) in network.iter().zip([4, 0, 2, 9, 9]) {
         set_counter(server, "a", number);
     }
@@ -60,7 +60,7 @@ async fn only_used_grants_are_raised() {
 /// Runs an attempt whose second round is held in the relays while `meanwhile` runs, and returns its
 /// refusal.
 async fn in_second_round(network: &Network, meanwhile: impl FnOnce()) -> quorumlock::Error {
-    let redlock = connect_relayed(network).await;
+    let redlock = default_timeouts::connect_relayed(network).await;
     for (server, number) in network.iter().zip([4, 0, 0]) {
         set_counter(server, "a", number);
     }
@@ -133,7 +133,7 @@ async fn a_raise_is_refused_where_the_counter_has_passed() {
 #[tokio::test]
 async fn a_second_round_that_is_not_answered_is_no_lock() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     for (server, number) in network.iter().zip([4, 0, 0]) {
         set_counter(server, "a", number);
     }
@@ -164,7 +164,7 @@ async fn a_second_round_that_is_not_answered_is_no_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_09_a_dropped_fenced_acquisition_leaves_no_key() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let (mut dropped, mut won, mut last) = (0, 0, 0);
     for polls in 1..=60_u64 {
         let delay = if polls % 3 == 0 { ms(3) } else { ms(0) };

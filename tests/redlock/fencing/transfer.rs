@@ -1,9 +1,9 @@
 //! Fencing tokens of sets and transferred locks, and manually raised counters.
 
 use super::{acquire_fenced, counters, fence, number, set_counter};
-use crate::fixture::{SOON, assert_no_locks, connect_relayed, soon};
-use crate::support::connect_all;
-use quorumlock::{BadInput, Error, ErrorKind, Fence, Parts, Redlock, Released};
+use crate::fixture::{SOON, assert_no_locks, default_timeouts, soon};
+use crate::support::{connect_all, patient};
+use quorumlock::{BadInput, Error, ErrorKind, Fence, Parts, Released};
 use quorumlock_masters::{Fleet, Network, Relay, Rule};
 use std::error::Error as _;
 
@@ -11,7 +11,7 @@ use std::error::Error as _;
 #[tokio::test]
 async fn each_resource_of_a_set_has_its_own_number() {
     let network = Network::start(3);
-    let redlock = Redlock::builder()
+    let redlock = patient()
         .masters(network.relays.iter().map(Relay::url))
         .prefix("p:")
         .connect()
@@ -75,7 +75,7 @@ async fn parts_carry_the_numbers() {
 #[tokio::test]
 async fn a_counter_is_raised_to_a_number_seen() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     for at in [fence(41), fence(7), Fence::LARGEST] {
         redlock.raise_fence("a", at).await.unwrap();
         let lowest = counters(&network, "a").into_iter().min();

@@ -1,7 +1,7 @@
 //! Transferring a lock as parts: adoption verifies ownership first.
 
 use super::support::{is_extension, is_set, ms, release_with_retry};
-use crate::fixture::{PROMPTLY, SOON, connect_relayed};
+use crate::fixture::{PROMPTLY, SOON, connect_relayed, default_timeouts};
 use quorumlock::{ErrorKind, Parts, Redlock, Released};
 use quorumlock_masters::{Network, Rule, Stopwatch, eventually, pause};
 use std::time::Duration;
@@ -49,7 +49,7 @@ async fn a_lock_moves_to_another_handle_and_is_extended_there() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_waits_for_in_flight_sets_of_a_transferred_lock() {
     let network = Network::start(3);
-    let first = connect_relayed(&network).await;
+    let first = default_timeouts::connect_relayed(&network).await;
     let elsewhere = Redlock::connect(network.urls()).await.unwrap();
     network.relays[2].requests(Rule::Delay(ms(300)));
     let parts = first.lock("a").acquire().await.unwrap().into_parts();
@@ -160,7 +160,7 @@ async fn a_quorum_is_adopted_and_healed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_adoption_that_nobody_answers_leaves_the_lock() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(ms(10_000)).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     let parts = guard.into_parts();

@@ -1,7 +1,7 @@
 //! A server's wall clock jumps while a lock is held (case 7), which violates assumption A3.
 
 use super::support::{is_set, ms, release_with_retry};
-use crate::fixture::{PROMPTLY, SOON, connect_patient};
+use crate::fixture::{PROMPTLY, SOON, connect_relayed};
 use quorumlock::{Guard, KeyState, Loss, Redlock, Verdict};
 use quorumlock_masters::{Fleet, Network, Server, Shift, eventually, pause};
 use std::time::Duration;
@@ -15,8 +15,8 @@ async fn held_and_wanted() -> (Network, Redlock, Guard, Redlock) {
     let fleet = Fleet::with(3, |_| Server::builder().shifted_clock());
     let network = Network::around(fleet.unwrap());
     let (ours, others) = (
-        connect_patient(&network).await,
-        connect_patient(&network).await,
+        connect_relayed(&network).await,
+        connect_relayed(&network).await,
     );
     let guard = ours.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);

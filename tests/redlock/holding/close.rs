@@ -2,7 +2,7 @@
 
 use super::support::{ms, release_with_retry};
 use crate::fixture::{
-    GENEROUS, PROMPTLY, SHORTLY, SOON, assert_emptied, connect_patient, connect_relayed,
+    GENEROUS, PROMPTLY, SHORTLY, SOON, assert_emptied, connect_relayed, default_timeouts,
     drop_after, paused, stored, takes,
 };
 use crate::support::completes;
@@ -13,7 +13,7 @@ use std::time::Duration;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_drains_what_is_under_way() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     for number in 0..20 {
         let guard = redlock.lock(format!("a{number}")).acquire().await.unwrap();
         if number == 0 {
@@ -48,7 +48,7 @@ async fn close_drains_what_is_under_way() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_guard_outlives_the_closing() {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(ms(1_500)).acquire().await.unwrap();
     assert!(redlock.close(SOON).await.is_empty());
     drop(redlock);
@@ -96,7 +96,7 @@ async fn close_returns_pending_work_at_its_deadline() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_counts_the_deletes_of_a_cancelled_release() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let guard = redlock.lock("a").acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     network.requests(Rule::Hold);
@@ -118,7 +118,7 @@ const DROP_TIMEOUT: Duration = ms(50);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_drop_waits_a_little() {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let guard = redlock.lock("a").acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     network[2].pause();

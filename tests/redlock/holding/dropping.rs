@@ -4,7 +4,8 @@
 //! another handle exists (`kept`), and with the guard as the last reference to it (`last`).
 
 use super::support::ms;
-use crate::fixture::{PROMPTLY, SHORTLY, connect_all_with, patient};
+use crate::fixture::{PROMPTLY, SHORTLY, connect_all_with};
+use crate::support::patient;
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::cell::RefCell;

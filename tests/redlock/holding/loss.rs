@@ -3,7 +3,7 @@
 //! `deadlines::holding` checks the exact moments in virtual time.
 
 use super::support::{DropFlag, ms};
-use crate::fixture::{PROMPTLY, SOON, connect_patient, connect_relayed, soon, within};
+use crate::fixture::{PROMPTLY, SOON, connect_relayed, default_timeouts, soon, within};
 use quorumlock::{ErrorKind, Guard, Loss, Redlock, RunError};
 use quorumlock_masters::{Network, Rule, Stopwatch};
 use std::pin::pin;
@@ -43,7 +43,7 @@ async fn case_12_two_of_three_vanish_without_a_reset() {
 
 async fn two_of_three(failure: Failure) {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let (begun, cancelled) = (DropFlag::default(), DropFlag::default());
     let run = tokio::spawn(run_for_ever(
         redlock.clone(),
@@ -52,7 +52,7 @@ async fn two_of_three(failure: Failure) {
     ));
     assert!(soon(|| begun.is_set()).await);
     // This handle's extension does not time out, so only the deadline can end the silence.
-    let holder = connect_patient(&network).await;
+    let holder = connect_relayed(&network).await;
     let guard = holder.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     inject(&network, failure);

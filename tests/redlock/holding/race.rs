@@ -1,7 +1,7 @@
 //! A release races an extension (case 8): whatever arrives when, no key and no command is left.
 
 use super::support::{SeededRng, is_delete, is_extension, is_set, ms};
-use crate::fixture::{PROMPTLY, SOON, connect_relayed, prolong, release_with_retry};
+use crate::fixture::{PROMPTLY, SOON, default_timeouts, prolong, release_with_retry};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{Network, Rule, Stopwatch, pause};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ const SEED: u64 = 8;
 async fn case_08_release_while_the_extension_is_answered_late() {
     const TTL: Duration = ms(1_500);
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     prolong(&network, "a");
@@ -108,7 +108,7 @@ async fn race_one_lock(redlock: Redlock, network: Arc<Network>, key: String, see
 async fn case_08_two_thousand_releases_race_extensions() {
     const BATCH: u64 = 200;
     let network = Arc::new(Network::start(3));
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let stop = Arc::new(AtomicBool::new(false));
     let delay_thread = vary_delays(&network, &stop);
     let (mut rng, mut held) = (SeededRng(SEED), 0);

@@ -1,7 +1,7 @@
 //! Which keys an extension recreates, and which it must not touch (R16).
 
 use super::support::{is_extension, is_set, ms, release_with_retry};
-use crate::fixture::{PROMPTLY, SOON, connect_patient, connect_relayed};
+use crate::fixture::{PROMPTLY, SOON, connect_relayed, default_timeouts};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{
     Fault, Fleet, Network, Rule, ScriptedMaster, Stopwatch, eventually, pause,
@@ -62,7 +62,7 @@ async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_foreign_key_on_a_minority_is_not_touched() {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     let steal = ["SET", "a", "thief", "PX", "60000"];
@@ -89,7 +89,8 @@ async fn a_foreign_key_on_a_minority_is_not_touched() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_extension_never_brings_an_expiry_nearer() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    // An extension may lengthen a key by the attempt timeout too.
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let lock = redlock.lock("a").ttl(ms(60_000)).without_watchdog();
     let guard = lock.acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
@@ -117,7 +118,7 @@ async fn an_extension_never_brings_an_expiry_nearer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_heal_that_is_under_way_does_not_survive_the_release() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(ms(20_000)).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     network[2].command(&["DEL", "a"]).unwrap();
@@ -149,7 +150,7 @@ async fn a_heal_that_is_under_way_does_not_survive_the_release() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_meets_a_heal_counts_what_was_deleted() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(ms(20_000)).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     network[2].command(&["DEL", "a"]).unwrap();

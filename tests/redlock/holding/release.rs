@@ -1,7 +1,7 @@
 //! Releases that are cancelled, cut or unanswered can be repeated (case 14, R21, R22).
 
 use super::support::{is_delete, ms, release_with_retry};
-use crate::fixture::{PROMPTLY, SOON, connect_relayed, connect_relayed_with, within};
+use crate::fixture::{PROMPTLY, SOON, connect_relayed_with, default_timeouts, within};
 use crate::support::connect_all;
 use quorumlock::{ErrorKind, Guard, Redlock, Released};
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
@@ -12,7 +12,7 @@ const TTL: Duration = ms(60_000);
 
 /// A lock that all masters have; its handle lives on beside it.
 async fn acquire(network: &Network) -> (Redlock, Guard) {
-    let redlock = connect_relayed(network).await;
+    let redlock = default_timeouts::connect_relayed(network).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     network.clear_logs();
@@ -107,7 +107,7 @@ async fn case_14_a_release_confirms_by_the_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_nobody_answers_is_an_error_in_time() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(ms(2_000)).acquire().await.unwrap();
     network.answers(Rule::Hold);
     let watch = Stopwatch::start();

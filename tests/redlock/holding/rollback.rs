@@ -4,7 +4,7 @@
 
 use super::support::{is_delete, is_set, ms, release_with_retry};
 use crate::fixture::{
-    PROMPTLY, SOON, connect_patient, connect_relayed, connect_relayed_with, within,
+    PROMPTLY, SOON, connect_relayed, connect_relayed_with, default_timeouts, within,
 };
 use quorumlock::{ErrorKind, Redlock, RunError};
 use quorumlock_masters::{Network, Rule, Stopwatch, eventually, pause};
@@ -15,7 +15,7 @@ const TIMEOUT: Duration = ms(500);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_15_the_rollback_outlives_a_caller_that_gave_up() {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let servers: Vec<_> = (1..3)
         .map(|index| network[index].monitor().unwrap())
         .collect();
@@ -40,7 +40,7 @@ async fn case_15_the_rollback_outlives_a_caller_that_gave_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_15_the_rollback_outlives_an_aborted_task() {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let monitor = network[2].monitor().unwrap();
     for relay in &network.relays[1..] {
         relay.requests(Rule::Hold);
@@ -61,7 +61,7 @@ async fn case_15_the_rollback_outlives_an_aborted_task() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_15_a_set_that_arrives_after_the_release_is_undone() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let monitor = network[2].monitor().unwrap();
     network.relays[2].requests(Rule::Hold);
     let guard = redlock.lock("a").acquire().await.unwrap();
@@ -77,7 +77,7 @@ async fn case_15_a_set_that_arrives_after_the_release_is_undone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_grant_counts_for_the_guard() {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     network.relays[2].answers(Rule::Hold);
     let guard = redlock.lock("a").acquire().await.unwrap();
     assert_eq!(guard.grants(), 2, "decided by the first two");
@@ -166,7 +166,7 @@ async fn case_16_a_rollback_waits_for_the_next_connection() {
 #[tokio::test]
 async fn a_grant_that_is_looked_at_too_late_is_no_lock() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let request = || redlock.lock("a").ttl(ms(10_000)).min_validity(ms(9_700));
     let blocks = || async {
         while network.sent(is_set).len() < 3 {

@@ -3,7 +3,7 @@
 
 use super::support::{is_extension, is_set, ms, release_with_retry};
 use crate::fixture::{
-    PROMPTLY, ROUNDING, SOON, connect_patient, paused, steal_in_memory, stored, takes, within,
+    PROMPTLY, ROUNDING, SOON, connect_relayed, paused, steal_in_memory, stored, takes, within,
 };
 use quorumlock::{ErrorKind, Guard, Loss, RunError};
 use quorumlock_masters::{Network, Stopwatch, pause};
@@ -28,8 +28,8 @@ fn delete_everywhere(network: &Network) {
 async fn case_03_an_extension_does_not_take_back_what_another_acquired() {
     let network = Network::start(3);
     let (ours, others) = (
-        connect_patient(&network).await,
-        connect_patient(&network).await,
+        connect_relayed(&network).await,
+        connect_relayed(&network).await,
     );
     let loser = ours.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
@@ -66,7 +66,7 @@ async fn case_03_an_extension_does_not_take_back_what_another_acquired() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_03_an_extension_does_not_create_what_was_lost() {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     network.clear_logs();

@@ -1,8 +1,8 @@
 //! The watchdog keeps a lock alive despite errors and blocked workers, and stops at `max_hold`.
 
 use super::support::{DropFlag, is_extension, is_set, ms, release_with_retry};
-use crate::fixture::{PROMPTLY, assert_emptied, connect_patient, paused, takes, within};
-use crate::support::connect_all;
+use crate::fixture::{PROMPTLY, assert_emptied, connect_relayed, paused, takes, within};
+use crate::support::{connect_all, patient};
 use quorumlock::{Builder, ErrorKind, Loss, Redlock};
 use quorumlock_masters::{Fleet, Network, Server, Stopwatch, eventually, pause};
 use std::sync::{Arc, Barrier};
@@ -56,7 +56,7 @@ fn the_watchdog_goes_on_while_all_workers_are_blocked() {
         .build()
         .unwrap();
     let guard = runtime.block_on(async {
-        let redlock = connect_patient(&network).await;
+        let redlock = connect_relayed(&network).await;
         redlock.lock("a").ttl(TTL).acquire().await.unwrap()
     });
     network.assert_key_on_all("a", PROMPTLY);
@@ -106,7 +106,7 @@ fn the_watchdog_goes_on_while_all_workers_are_blocked() {
 async fn the_watchdog_goes_on_while_a_current_thread_runtime_is_blocked() {
     const TTL: Duration = ms(1_500);
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     let watch = Stopwatch::start();
@@ -125,7 +125,7 @@ async fn the_watchdog_goes_on_while_a_current_thread_runtime_is_blocked() {
 async fn the_watchdog_extends_through_the_only_connection_there_is() {
     const TTL: Duration = ms(1_200);
     let network = Network::start(3);
-    let redlock = connected_once(&network, Redlock::builder()).await;
+    let redlock = connected_once(&network, patient()).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     let extended = || network.relays[0].log().into_iter().filter(is_extension);
     // The fourth is due when a lock that was not extended has run out.
@@ -188,7 +188,7 @@ async fn a_longest_hold_ends_the_extensions_and_then_the_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_watchdog_nothing_is_sent() {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let lock = redlock.lock("a").ttl(ms(300)).without_watchdog();
     let guard = lock.acquire().await.unwrap();
     network.all_were_sent(PROMPTLY, is_set);

@@ -2,7 +2,7 @@
 
 use super::support::{DropFlag, ms, release_with_retry};
 use crate::fixture::{
-    PROMPTLY, SOON, assert_emptied, connect_patient, connect_relayed, paused, steal, takes, within,
+    PROMPTLY, SOON, assert_emptied, connect_relayed, paused, steal, takes, within,
 };
 use quorumlock::{ErrorKind, Loss, Redlock, RunError};
 use quorumlock_masters::{Network, pause};
@@ -22,7 +22,7 @@ fn only_the_thief_is_left(network: &Network) {
 
 async fn start() -> (Network, Redlock) {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     (network, redlock)
 }
 

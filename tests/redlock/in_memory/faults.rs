@@ -1,7 +1,8 @@
 //! Masters that fail and hang, a minority and a majority of them.
 
 use super::is_empty;
-use crate::fixture::{SOON, patient, soon, within};
+use crate::fixture::{SOON, soon, within};
+use crate::support::patient;
 use quorumlock::{Answer, ErrorKind, FaultKind, Membership, Redlock, Released};
 use quorumlock_masters::Stopwatch;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Several handles, several runtimes, paused time, settings, what is left behind.
 
 use super::is_empty;
-use crate::fixture::{SOON, patient, soon, within};
+use crate::fixture::{SOON, soon, within};
+use crate::support::patient;
 use quorumlock::redis::Value;
 use quorumlock::{ErrorKind, Redlock, Released, WakeUps};
 use quorumlock_masters::Stopwatch;

@@ -9,6 +9,7 @@ mod permits;
 mod shared;
 mod status;
 
+use crate::fixture::default_timeouts;
 use crate::support::{calls, completes, connect_all, secs};
 use quorumlock::{BadInput, Error, Guard, Job, Lock, Period, Redlock, RunError, any, blocking};
 use quorumlock_masters::Fleet;
@@ -23,8 +24,8 @@ const DAY: Duration = secs(86_400);
 async fn two_clients() -> (Fleet, Redlock, Redlock) {
     let fleet = Fleet::start(3);
     let (one, other) = (
-        connect_all(fleet.urls()).await,
-        connect_all(fleet.urls()).await,
+        default_timeouts::connect_all(fleet.urls()).await,
+        default_timeouts::connect_all(fleet.urls()).await,
     );
     (fleet, one, other)
 }

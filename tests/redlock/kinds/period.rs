@@ -1,8 +1,8 @@
 //! Periodic jobs on Redis masters that fail, or lose the record.
 
 use super::{DAY, day, runs, two_clients};
-use crate::fixture::{GENEROUS, paused};
-use crate::support::{await_admission, completes, connect_all, ms, secs};
+use crate::fixture::{GENEROUS, default_timeouts, paused};
+use crate::support::{await_admission, completes, ms, secs};
 use quorumlock::{ErrorKind, Period, PeriodState, Redlock, RunError, blocking};
 use quorumlock_masters::Fleet;
 use std::io;
@@ -77,8 +77,8 @@ async fn an_unconfirmed_record_is_reported_with_the_output() {
 async fn a_client_that_pauses_during_the_check_does_not_start_the_job() {
     let fleet = Fleet::start(1);
     let (one, other) = (
-        connect_all(fleet.urls()).await,
-        connect_all(fleet.urls()).await,
+        default_timeouts::connect_all(fleet.urls()).await,
+        default_timeouts::connect_all(fleet.urls()).await,
     );
     let lock = one.lock("job").ttl(secs(1)).without_watchdog();
     let guard = lock.acquire().await.unwrap();

@@ -2,7 +2,7 @@
 //! lock.
 
 use super::ms;
-use crate::fixture::{SOON, assert_emptied, assert_no_keys, paused};
+use crate::fixture::{SOON, assert_emptied, assert_no_keys, default_timeouts, paused};
 use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::Fleet;
@@ -124,7 +124,7 @@ async fn set_conflict_names_the_resource_held_by_another_client() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_matches_the_reported_key_when_masters_name_different_keys() {
     let network = quorumlock_masters::Network::start(3);
-    let redlock = connect_all(network.relay_urls()).await;
+    let redlock = default_timeouts::connect_all(network.relay_urls()).await;
     let _ours = redlock.lock("b").acquire().await.unwrap();
     assert!(quorumlock_masters::eventually(SOON, || network
         .holders("b")

@@ -1,6 +1,6 @@
 //! Confirmed writes on a plain URL: what `?replicas=` prevents, and which commands it costs.
 
-use super::{SHORT_MAX_TTL, acquire, admit, admitted, builder, command};
+use super::{SHORT_MAX_TTL, acquire, admit, builder, command, short_timeouts};
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::restarts::faults;
 use crate::support::{block_on, secs};
@@ -12,10 +12,14 @@ use quorumlock_masters::{Group, Relay, Request, Rule};
 async fn has_two_holders(parameter: &str) -> bool {
     let group = Group::start(2);
     let url = |index: usize| format!("{}{parameter}", group[index].url());
-    let first = acquire(&admitted(&url(0), SHORT_MAX_TTL).await, "a").await;
+    let first = acquire(&short_timeouts::admitted(&url(0), SHORT_MAX_TTL).await, "a").await;
     group.isolate(0);
     group.promote(1);
-    let second = acquire(&connect_with(builder(&url(1), SHORT_MAX_TTL)).await, "a").await;
+    let second = acquire(
+        &connect_with(short_timeouts::builder(&url(1), SHORT_MAX_TTL)).await,
+        "a",
+    )
+    .await;
     second.is_held() && first.is_held()
 }
 
@@ -34,8 +38,8 @@ fn a_stale_primary_gives_a_second_holder_without_confirmation() {
 fn a_grant_needs_a_majority_of_the_group_and_is_otherwise_rolled_back() {
     block_on(async {
         let group = Group::start(2);
-        admit(builder(&group.url(0), secs(60))).await;
-        let client = builder(&group.url(0), secs(60))
+        admit(short_timeouts::builder(&group.url(0), secs(60))).await;
+        let client = short_timeouts::builder(&group.url(0), secs(60))
             .attempt_timeout(SHORT_MAX_TTL)
             .connect_timeout(SHORT_MAX_TTL);
         let redlock = client.connect().await.unwrap();
@@ -77,7 +81,8 @@ fn one_wait_confirms_a_whole_batch_and_a_release_needs_none() {
     block_on(async {
         let group = Group::start(2);
         let relay = Relay::to(group[0].address());
-        let redlock = admitted(&format!("{}?replicas=2", relay.url()), secs(60)).await;
+        let redlock =
+            short_timeouts::admitted(&format!("{}?replicas=2", relay.url()), secs(60)).await;
         let waits = || relay.log_of("WAIT").len();
         let _admitted = acquire(&redlock, "first").await;
         relay.clear_log();

@@ -1,6 +1,7 @@
 //! Handles that compete for fenced locks, and the record that shows whether two ever held one.
 
-use super::{SHORT_MAX_TTL, builder};
+use super::SHORT_MAX_TTL;
+use super::short_timeouts::builder;
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::support::{eventually, ms};
 use quorumlock::{Guard, Redlock};

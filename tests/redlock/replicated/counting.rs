@@ -4,8 +4,9 @@ use super::replication::{
     assert_locks, assert_quarantined, attach, await_acknowledgements, await_replication,
     forbid_listing, info_has, replication_field, restart_empty,
 };
+use super::short_timeouts::{admitted, builder};
 use super::uptime::{assert_extends, assert_refused_with};
-use super::{acquire, admit, admitted, builder, command};
+use super::{acquire, admit, command};
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::restarts::{faults, is_quarantined, until};
 use crate::support::{block_on, eventually, secs};

@@ -1,6 +1,6 @@
 //! Finding the primary through Sentinels that are faulty or need credentials.
 
-use super::{KEY, SHORT_MAX_TTL, acquire, admit, admitted, builder, command};
+use super::{KEY, SHORT_MAX_TTL, acquire, admit, admitted, builder, command, short_timeouts};
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::support::{block_on, eventually, secs};
 use quorumlock::{Redlock, Released};
@@ -19,7 +19,7 @@ async fn assert_locks_on(url: &str, primary: &Server) {
 fn a_sentinel_that_is_wrong_is_outvoted() {
     block_on(async {
         let (group, other) = (SentinelGroup::start(2), Group::start(2));
-        admit(builder(&group.url(), SHORT_MAX_TTL)).await;
+        admit(short_timeouts::builder(&group.url(), SHORT_MAX_TTL)).await;
         let wrong = &group.sentinels()[0];
         command(wrong, "SENTINEL REMOVE locks");
         assert_locks_on(&group.url(), &group[0]).await;
@@ -33,7 +33,8 @@ fn a_sentinel_that_is_wrong_is_outvoted() {
             tokio::time::sleep(crate::support::ms(500)).await;
             group.sentinels()[1..].iter().for_each(Server::resume);
         };
-        let client = builder(&group.url(), SHORT_MAX_TTL).connect_timeout(GROUP_LIMIT);
+        let client =
+            short_timeouts::builder(&group.url(), SHORT_MAX_TTL).connect_timeout(GROUP_LIMIT);
         let (redlock, ()) = tokio::join!(client.connect(), resume);
         let guard = acquire(&redlock.unwrap(), "a").await;
         assert_eq!(group[0].get(KEY).unwrap(), guard.token().as_bytes());
@@ -43,10 +44,10 @@ fn a_sentinel_that_is_wrong_is_outvoted() {
 
 async fn follows_a_failover_despite(fault: fn(&Server)) {
     let group = SentinelGroup::start(2);
-    admit(builder(&group.url(), SHORT_MAX_TTL)).await;
+    admit(short_timeouts::builder(&group.url(), SHORT_MAX_TTL)).await;
     fault(&group.sentinels()[0]);
     assert_locks_on(&group.url(), &group[0]).await;
-    let redlock = connect_with(builder(&group.url(), SHORT_MAX_TTL)).await;
+    let redlock = connect_with(short_timeouts::builder(&group.url(), SHORT_MAX_TTL)).await;
     // The old primary keeps the connection open and silent, so only the Sentinels tell.
     group[0].pause();
     let new = &group[group.await_failover()];

@@ -1,7 +1,8 @@
 //! Each kind of failover, on Sentinel and on a cluster: one holder at a time, and progress afterwards.
 
 use super::contention::Contention;
-use super::{KEY, SHORT_MAX_TTL, acquire, admit, admitted, builder, has_key};
+use super::short_timeouts::{admitted, builder};
+use super::{KEY, SHORT_MAX_TTL, acquire, admit, has_key};
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::restarts::faults;
 use crate::support::{block_on, eventually, secs};
@@ -186,14 +187,16 @@ async fn holder_survives_a_short_failover<D: Deployment>() {
 }
 
 macro_rules! on_both {
-    ($($scenario:ident),*) => {$(
+    ($($(#[$mark:meta])? $scenario:ident),*) => {$(
         mod $scenario {
             #[test]
+            $(#[$mark])?
             fn sentinel() {
                 super::block_on(super::$scenario::<super::SentinelGroup>());
             }
 
             #[test]
+            $(#[$mark])?
             fn cluster() {
                 super::block_on(super::$scenario::<super::Cluster>());
             }

@@ -21,7 +21,7 @@ mod tls;
 mod uptime;
 
 use crate::fixture::{GROUP_LIMIT, connect_with};
-use crate::support::secs;
+use crate::support::{patient, secs};
 use quorumlock::{Builder, Guard, Redlock, Restarts};
 use quorumlock_masters::Server;
 use std::time::Duration;
@@ -33,12 +33,27 @@ const PREFIX: &str = "{locks}:";
 const KEY: &str = "{locks}:a";
 
 fn builder(url: &str, max_ttl: Duration) -> Builder {
-    Redlock::builder()
-        .master(url)
-        .prefix(PREFIX)
-        .max_ttl(max_ttl)
-        .attempt_timeout(max_ttl / 4)
-        .connect_timeout(secs(5))
+    patient().master(url).prefix(PREFIX).max_ttl(max_ttl)
+}
+
+/// The same handles for tests that wait for a timeout, such as that of a replica's confirmation.
+mod short_timeouts {
+    use crate::fixture::connect_with;
+    use crate::support::secs;
+    use quorumlock::{Builder, Redlock};
+    use std::time::Duration;
+
+    pub(super) fn builder(url: &str, max_ttl: Duration) -> Builder {
+        let builder = super::builder(url, max_ttl);
+        builder
+            .attempt_timeout(max_ttl / 4)
+            .connect_timeout(secs(5))
+    }
+
+    pub(super) async fn admitted(url: &str, max_ttl: Duration) -> Redlock {
+        super::admit(super::builder(url, max_ttl)).await;
+        connect_with(builder(url, max_ttl)).await
+    }
 }
 
 /// Admits the group as `masters admit` does, so that it is not quarantined.

@@ -4,7 +4,7 @@ use super::other_cluster::{join, node};
 use super::replication::{
     assert_quarantined, await_acknowledgements, forbid_listing, info_has, on_redis_7_and_8,
 };
-use super::{acquire, admit, admitted, builder, command};
+use super::{acquire, admit, builder, command, short_timeouts};
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::support::{block_on, eventually, secs};
 use quorumlock::Guard;
@@ -26,7 +26,7 @@ on_redis_7_and_8!(
 
 /// Takes the lock on a promoted replica. The admission saves waiting for the quarantine.
 async fn lock_on(url: &str) -> Guard {
-    admitted(url, TTL)
+    short_timeouts::admitted(url, TTL)
         .await
         .lock("a")
         .ttl(TTL)
@@ -38,7 +38,7 @@ async fn lock_on(url: &str) -> Guard {
 async fn under_sentinel(settings: &ServerBuilder) -> SentinelGroup {
     let group = SentinelGroup::around(Group::with(2, settings), settings);
     command(&group[2], "CONFIG SET replica-priority 0");
-    admit(builder(&group.url(), TTL)).await;
+    admit(short_timeouts::builder(&group.url(), TTL)).await;
     group
 }
 
@@ -57,7 +57,11 @@ async fn replace_hung_primary(group: &SentinelGroup) -> Guard {
 
 async fn assert_noticed(primary: &Server, url: &str, rival: &Guard) {
     await_acknowledgements(primary, 1).await;
-    assert_quarantined(&connect_with(builder(url, TTL)).await, rival).await;
+    assert_quarantined(
+        &connect_with(short_timeouts::builder(url, TTL)).await,
+        rival,
+    )
+    .await;
 }
 
 #[test]
@@ -76,7 +80,7 @@ fn sentinel_promotes_a_former_primary_that_it_never_demoted() {
 
 async fn a_replica_returns_from_its_snapshot(settings: ServerBuilder) {
     let group = under_sentinel(&settings).await;
-    let running = connect_with(builder(&group.url(), TTL)).await;
+    let running = connect_with(short_timeouts::builder(&group.url(), TTL)).await;
     let path = group[2].folder().join("dump.rdb");
     command(&group[2], "SAVE");
     let snapshot = std::fs::read(&path).unwrap();
@@ -116,8 +120,8 @@ async fn the_cut_links_are_still_listed(settings: ServerBuilder) {
         command(replica, &format!("REPLICAOF 127.0.0.1 {}", relay.port()));
     }
     await_acknowledgements(&group[0], 2).await;
-    admit(builder(&group.url(0), TTL)).await;
-    let running = builder(&group.url(0), TTL)
+    admit(short_timeouts::builder(&group.url(0), TTL)).await;
+    let running = short_timeouts::builder(&group.url(0), TTL)
         .connect_timeout(secs(2))
         .attempt_timeout(secs(1));
     let running = running.connect().await.unwrap();
@@ -192,7 +196,7 @@ async fn sentinel_undoes_a_promotion_by_hand(settings: ServerBuilder) {
 async fn a_cluster_forgets_the_rival(settings: ServerBuilder) {
     let cluster = Cluster::with(2, &settings);
     let url = |index: usize| format!("redis+cluster://{}?replicas=2", cluster[index].address());
-    admit(builder(&url(0), TTL)).await;
+    admit(short_timeouts::builder(&url(0), TTL)).await;
     let ids = [1, 2].map(|index| command(&cluster[index], "CLUSTER MYID"));
     cluster.isolate(0);
     let promoted = cluster.await_failover("{locks}");

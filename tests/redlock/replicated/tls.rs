@@ -27,7 +27,7 @@ fn settings(folder: &Path) -> (ServerBuilder, Tls) {
 
 async fn assert_locks_only_with(tls: Tls, url: &str, primary: &Server) {
     assert!(url.starts_with("rediss+"), "{url}");
-    let client = || builder(url, secs(60)).connect_timeout(secs(20));
+    let client = || builder(url, secs(60));
     let redlock = client().tls(tls).connect().await.unwrap();
     redlock.admit_masters(&[0]).await.unwrap();
     let guard = acquire(&redlock, "a").await;

@@ -1,6 +1,6 @@
 //! A holder keeps its lock while its primary and a majority of the group are well.
 
-use super::{KEY, acquire, admitted, builder, command, wipe};
+use super::{KEY, acquire, admitted, command, short_timeouts, wipe};
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::support::{block_on, eventually, flavours, secs};
 use futures_util::future::join_all;
@@ -71,7 +71,7 @@ fn a_full_primary_extends_and_releases() {
 fn a_full_primary_without_a_majority_confirms_nothing() {
     block_on(async {
         let group = Group::start(2);
-        let redlock = admitted(&group.url(0), secs(4)).await;
+        let redlock = short_timeouts::admitted(&group.url(0), secs(4)).await;
         let guard = acquire(&redlock, "a").await;
         command(&group[0], "CONFIG SET maxmemory 1");
         group[1..].iter().for_each(Server::pause);
@@ -86,7 +86,7 @@ fn without_sentinels_a_client_returns_to_its_primary() {
     block_on(async {
         for fault in [Server::kill, Server::pause] {
             let group = SentinelGroup::start(2);
-            let redlock = admitted(&group.url(), TTL).await;
+            let redlock = short_timeouts::admitted(&group.url(), TTL).await;
             let guard = acquire(&redlock, "a").await;
             group.sentinels().iter().for_each(fault);
             reset_clients(&group[0]);
@@ -101,9 +101,9 @@ fn without_sentinels_a_client_returns_to_its_primary() {
 fn the_last_known_primary_grants_nothing_once_it_is_replaced() {
     block_on(async {
         let group = SentinelGroup::start(2);
-        let confirmed = admitted(&group.url(), TTL).await;
+        let confirmed = short_timeouts::admitted(&group.url(), TTL).await;
         let url = group.url().replace("replicas=2", "replicas=0");
-        let unconfirmed = connect_with(builder(&url, TTL)).await;
+        let unconfirmed = connect_with(short_timeouts::builder(&url, TTL)).await;
         let guard = acquire(&confirmed, "a").await;
         group.sentinels().iter().for_each(Server::kill);
         group.isolate(0);

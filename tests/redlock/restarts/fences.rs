@@ -4,7 +4,7 @@
 //! tenth of this short TTL.
 
 use super::{SHORT_MAX_TTL, is_quarantined, ms, secs, settings, until};
-use crate::fixture::{GENEROUS, connect_all_with, connect_with};
+use crate::fixture::{GENEROUS, connect_all_with, connect_with, default_timeouts};
 use crate::support::await_admission;
 use quorumlock::{Answer, Error, Guard, Membership, Redlock, Restarts};
 use quorumlock_masters::{Close, Fleet, Network, Server, Stopwatch, eventually};
@@ -82,7 +82,8 @@ fn first_fault(refused: &Error) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_lost_counter_gives_no_number_twice() {
     let fleet = Network::around(without_scan(3));
-    let redlock = connect_with(settings(fleet.relay_urls(), SHORT_MAX_TTL)).await;
+    let builder = default_timeouts::builder_for(fleet.relay_urls());
+    let redlock = connect_with(builder.max_ttl(SHORT_MAX_TTL)).await;
     set_counter(&fleet[0], "5");
     set_counter(&fleet[1], "5");
     restart_empty(&fleet, &redlock, &[0]).await;

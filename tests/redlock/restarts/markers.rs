@@ -1,8 +1,8 @@
 //! The contents of restart markers, and masters whose marker is missing, foreign or unreadable.
 
 use super::{SHORT_MAX_TTL, faults, is_quarantined, marker, ms, secs, settings, until};
-use crate::fixture::{GENEROUS, builder_for, connect_all_with, connect_with};
-use crate::support::{completes, connect_all};
+use crate::fixture::{GENEROUS, connect_all_with, connect_with, default_timeouts};
+use crate::support::{completes, patient};
 use quorumlock::{ErrorKind, FaultKind, Membership, Restarts};
 use quorumlock_masters::{Fleet, Network, Rule, Server, eventually};
 
@@ -136,9 +136,7 @@ async fn r25_another_longest_ttl_is_a_bad_configuration() {
     assert!(text.contains("60s") && text.contains("30s"), "{text}");
     assert!(eventually(GENEROUS, || fleet.total_keys() == 0));
     // After a manual fix, the handle that reported the error uses the master.
-    let operator = quorumlock::Redlock::builder()
-        .masters(fleet.urls())
-        .next_max_ttl(secs(30));
+    let operator = patient().masters(fleet.urls()).next_max_ttl(secs(30));
     operator
         .build()
         .unwrap()
@@ -173,11 +171,13 @@ async fn r25_what_is_no_marker_gives_no_vote() {
 #[tokio::test]
 async fn a_master_whose_marker_is_being_read_is_reported_as_such() {
     let network = Network::start(3);
-    let holder = connect_all(network.urls()).await;
+    let holder = default_timeouts::connect_all(network.urls()).await;
     let _guard = holder.lock("a").acquire().await.unwrap();
     network.assert_key_on_all("a", GENEROUS);
     network.relays[2].answers(Rule::Delay(ms(200)));
-    let redlock = connect_with(builder_for(network.relay_urls()).attempt_timeout(GENEROUS)).await;
+    let redlock =
+        connect_with(default_timeouts::builder_for(network.relay_urls()).attempt_timeout(GENEROUS))
+            .await;
     let error = completes(async {
         loop {
             let error = redlock.lock("a").try_acquire().await.unwrap_err();

@@ -5,7 +5,7 @@
 
 use super::{SHORT_MAX_TTL, marker, settings, until};
 use crate::fixture::{GENEROUS, connect_all_with, connect_with};
-use crate::support::{await_admission, eventually, ms, released_user};
+use crate::support::{await_admission, eventually, ms, patient, released_user};
 use quorumlock::{Membership, Redlock};
 use quorumlock_masters::{Fleet, Network, Server};
 
@@ -104,7 +104,7 @@ async fn a_wrong_max_ttl_on_two_empty_masters_yields_to_the_third() {
     network.relays[2].refuse(true);
     let mut urls = released_user(&network);
     let connect = async |urls: &[String], max_ttl| {
-        let builder = Redlock::builder().masters(urls).prefix("locks:");
+        let builder = patient().masters(urls).prefix("locks:");
         builder.max_ttl(max_ttl).connect().await.unwrap()
     };
     let all = urls.clone();

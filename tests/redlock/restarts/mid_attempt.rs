@@ -1,7 +1,7 @@
 //! A master grants an attempt, restarts, and is given another holder's key before the attempt ends.
 
 use super::command;
-use crate::fixture::{GENEROUS, builder_for, connect_all_with};
+use crate::fixture::{GENEROUS, builder_for, connect_all_with, default_timeouts};
 use crate::support::{block_on, eventually, ms, secs};
 use quorumlock_masters::{Fleet, Relay, Rule};
 
@@ -13,7 +13,8 @@ fn a_restart_during_a_slow_attempt_gives_no_second_holder() {
         let fleet = Fleet::start(3);
         let relays = || Vec::from_iter(fleet.iter().map(|master| Relay::to(master.address())));
         let (near, far) = (relays(), relays());
-        let through = |relays: &[Relay]| builder_for(relays.iter().map(Relay::url));
+        let through =
+            |relays: &[Relay]| default_timeouts::builder_for(relays.iter().map(Relay::url));
         let holder = connect_all_with(through(&near).attempt_timeout(secs(1))).await;
         let rival = connect_all_with(through(&far).attempt_timeout(secs(20))).await;
         command(&fleet[0], "SET a other");

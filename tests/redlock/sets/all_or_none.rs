@@ -1,8 +1,8 @@
 //! A set is acquired atomically, with one command per master, in any resource order.
 
 use super::{await_everywhere, creates, ms};
-use crate::fixture::{SOON, assert_no_locks, connect_relayed};
-use crate::support::connect_all;
+use crate::fixture::{SOON, assert_no_locks, default_timeouts};
+use crate::support::{connect_all, patient};
 use quorumlock::{ErrorKind, FaultKind, Redlock, Released};
 use quorumlock_masters::{Fleet, Monitor, Network, Rule, Server, Stopwatch, eventually};
 use std::future::{Future, poll_fn};
@@ -54,7 +54,7 @@ async fn a_set_is_one_command_a_master() {
 #[tokio::test]
 async fn a_partial_denial_leaves_nothing() {
     let network = Network::start(5);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     // Each master has one foreign key, so all deny the set, although each resource alone is free on
     // a quorum.
     for (master, key) in ["a", "b", "c", "b", "a"].into_iter().enumerate() {
@@ -176,7 +176,7 @@ async fn opposite_orders_make_progress() {
     let fleet = Fleet::start(3);
     let mut clients = Vec::new();
     for set in [["a", "b", "c"], ["c", "b", "a"], ["b", "c", "a"]] {
-        let redlock = Redlock::builder().masters(fleet.urls()).retry(ms(1), ms(5));
+        let redlock = patient().masters(fleet.urls()).retry(ms(1), ms(5));
         let redlock = redlock.connect().await.unwrap();
         clients.push(tokio::spawn(async move {
             for _ in 0..TURNS {
@@ -217,7 +217,7 @@ async fn only_shared_resources_exclude() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_09_a_dropped_acquisition_of_a_set_leaves_no_key() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let (mut dropped, mut won) = (0, 0);
     for polls in 1..=60_u32 {
         let delay = if polls % 3 == 0 { ms(3) } else { ms(0) };

@@ -2,7 +2,7 @@
 
 use super::{await_everywhere, creates, extends, ms};
 use crate::fixture::{
-    SOON, assert_no_locks, connect_patient, connect_relayed, prolong, release_with_retry, within,
+    SOON, assert_no_locks, connect_relayed, default_timeouts, prolong, release_with_retry, within,
 };
 use quorumlock::{Answer, ErrorKind, Lock, Loss, Redlock, Released, RunError};
 use quorumlock_masters::{Network, Rule, eventually, pause};
@@ -15,7 +15,7 @@ const PERIOD: Duration = ms(500);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_watchdog_extends_the_whole_set() {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let guard = redlock.lock_all(SET).ttl(TTL).acquire().await.unwrap();
     await_everywhere(&network, &SET);
     tokio::time::sleep(TTL * 2).await;
@@ -46,7 +46,7 @@ async fn case_13_one_stolen_resource_loses_the_whole() {
 
 async fn case_13(fenced: bool) {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let request = request_set(&redlock, fenced).ttl(TTL).wait(SOON);
     let outcome = request.run(|held| {
         let network = &network;
@@ -85,7 +85,7 @@ async fn case_03_an_extension_of_a_set_creates_nothing_that_was_lost() {
 
 async fn case_03(fenced: bool) {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let request = request_set(&redlock, fenced).ttl(TTL).without_watchdog();
     let guard = request.acquire().await.unwrap();
     await_everywhere(&network, &SET);
@@ -111,7 +111,7 @@ async fn case_03(fenced: bool) {
             assert!(left.is_none_or(|left| left <= TTL), "{key}: {left:?}");
         }
     }
-    let others = connect_patient(&network).await;
+    let others = connect_relayed(&network).await;
     drop(network[2].command(&["DEL", "a"]).unwrap());
     let winner = others.lock("a").try_acquire().await.unwrap();
     assert!(guard.extend(TTL).await.unwrap_err().is_lost());
@@ -156,7 +156,7 @@ async fn a_heal_gives_back_what_is_missing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extension_recreates_no_key_if_another_client_took_one() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let request = redlock.lock_all(SET).ttl(ms(10_000)).without_watchdog();
     let guard = request.acquire().await.unwrap();
     await_everywhere(&network, &SET);
@@ -194,7 +194,7 @@ async fn case_08_release_of_a_set_while_its_extension_is_answered_late() {
 
 async fn case_08(fenced: bool) {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let guard = request_set(&redlock, fenced)
         .ttl(TTL)
         .acquire()
@@ -238,7 +238,7 @@ async fn case_12_a_set_is_lost_in_time() {
 
 async fn case_12(fenced: bool) {
     let network = Network::start(3);
-    let redlock = connect_patient(&network).await;
+    let redlock = connect_relayed(&network).await;
     let guard = request_set(&redlock, fenced)
         .ttl(TTL)
         .acquire()
@@ -259,7 +259,7 @@ async fn case_12(fenced: bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_11_a_failed_extension_of_a_set_changes_nothing() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     let request = redlock.lock_all(SET).ttl(ms(10_000)).without_watchdog();
     let guard = request.acquire().await.unwrap();
     await_everywhere(&network, &SET);

@@ -2,7 +2,7 @@
 
 use super::{await_everywhere, creates, ms};
 use crate::fixture::{SOON, assert_no_locks, names};
-use crate::support::connect_all;
+use crate::support::{connect_all, patient};
 use quorumlock::{Answer, BadInput, Error, ErrorKind, Parts, Redlock, Released, Verdict};
 use quorumlock_masters::{Fleet, ScriptedMaster, Stopwatch};
 use std::error::Error as _;
@@ -116,7 +116,7 @@ async fn a_set_of_one_is_the_plain_command() {
 #[tokio::test]
 async fn a_denial_names_the_resource() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::builder()
+    let redlock = patient()
         .masters(fleet.urls())
         .prefix("p:")
         .connect()

@@ -1,7 +1,7 @@
 //! Releasing and transferring a set, including a partly lost one.
 
 use super::{await_everywhere, ms};
-use crate::fixture::{SOON, assert_no_locks, connect_relayed};
+use crate::fixture::{SOON, assert_no_locks, default_timeouts};
 use crate::support::connect_all;
 use quorumlock::{Parts, Released, Verdict};
 use quorumlock_masters::{Fleet, Network, Rule, eventually};
@@ -87,7 +87,7 @@ async fn a_set_is_handed_over_and_adopted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_14_a_cut_release_of_a_set_is_finished() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = default_timeouts::connect_relayed(&network).await;
     drop(redlock.lock_all(SET).acquire().await.unwrap());
     assert_no_locks(&network, SOON);
 

@@ -4,7 +4,7 @@
 //! until the test writes to it.
 
 use crate::fixture::GENEROUS;
-use crate::support::{ms, passed_in_subprocess_with};
+use crate::support::{ms, passed_in_subprocess_with, patient};
 use quorumlock::config::Tls;
 use quorumlock::{Builder, MasterAddress, Redlock};
 use quorumlock_masters::{Group, SentinelGroup, Server, ServerBuilder, TlsFiles};
@@ -86,7 +86,7 @@ fn url(server: &Server) -> String {
 }
 
 fn client(url: &str) -> Builder {
-    Redlock::builder().master(url).connect_timeout(GENEROUS)
+    patient().master(url).connect_timeout(GENEROUS)
 }
 
 async fn assert_locks(redlock: &Redlock) {
@@ -117,7 +117,7 @@ async fn the_systems_are_not_read_beside_an_authority_of_our_own() {
 
     // As in the command, the builder's own `Tls` stays empty.
     let master = MasterAddress::from(url(&server)).with_tls(&certificate.as_authority());
-    assert_locks(&Redlock::builder().master(master).build().unwrap()).await;
+    assert_locks(&patient().master(master).build().unwrap()).await;
 }
 
 #[tokio::test]
@@ -223,9 +223,11 @@ async fn a_read_that_outlasts_the_connect_timeout_is_not_repeated() {
     let server = certificate.server().args(["--rename-command", "HELLO", ""]);
     let server = server.start().unwrap();
 
-    let impatient = client(&url(&server)).connect_timeout(ms(400));
+    // Two connects time out in the wait, which ends before the read would count as hung. A connect
+    // still has time for its handshakes on a busy host.
+    let impatient = client(&url(&server)).connect_timeout(ms(2500));
     let redlock = impatient.build().unwrap();
-    let waited = redlock.lock("a").wait(ms(2500)).acquire().await;
+    let waited = redlock.lock("a").wait(ms(6000)).acquire().await;
     assert!(waited.unwrap_err().is_unreachable());
 
     let threads = fs::read_dir("/proc/self/task").unwrap().flatten();

@@ -1,8 +1,8 @@
 //! A slow master does not hold up waiters. `src/simulation/regressions.rs` covers slow clients.
 
 use super::{eventually, ms};
-use crate::fixture::{GENEROUS, builder_for, connect_all_with, within};
-use crate::support::{await_admission, connect_all};
+use crate::fixture::{GENEROUS, connect_all_with, default_timeouts, within};
+use crate::support::await_admission;
 use quorumlock::quorum::{Members, probe_master};
 use quorumlock::{Error, Lock, Redlock};
 use quorumlock_masters::{Network, Rule};
@@ -14,7 +14,7 @@ async fn waiters_also_queue_on_a_fast_master_if_the_home_is_slow() {
     // The key's home is the master that keeps its queue of waiters.
     let home = probe_master(b"a", Members::from_iter(0..3), 3).unwrap();
     network.relays[home].answers(Rule::Delay(ms(150)));
-    let holder = connect_all(network.urls())
+    let holder = default_timeouts::connect_all(network.urls())
         .await
         .lock("a")
         .acquire()
@@ -33,9 +33,9 @@ async fn waiters_also_queue_on_a_fast_master_if_the_home_is_slow() {
 
 /// A handle for which the last of three masters is slow. It does not queue, so its retries probe.
 async fn connect_beside_slow_master(network: &Network) -> Redlock {
-    connect_all(network.urls()).await;
+    default_timeouts::connect_all(network.urls()).await;
     network.relays[2].answers(Rule::Delay(ms(150)));
-    let builder = builder_for(network.relay_urls()).without_fair_waiting();
+    let builder = default_timeouts::builder_for(network.relay_urls()).without_fair_waiting();
     connect_all_with(builder.attempt_timeout(ms(5_000)).connect_timeout(GENEROUS)).await
 }
 

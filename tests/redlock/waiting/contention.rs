@@ -2,6 +2,7 @@
 
 use super::{block_on, calls};
 use crate::fixture::SOON;
+use crate::support::patient;
 use quorumlock::Redlock;
 use quorumlock_masters::Fleet;
 
@@ -15,9 +16,7 @@ async fn sets(probing: bool) -> u64 {
     let fleet = Fleet::start(3);
     let mut handles = Vec::new();
     for _ in 0..HANDLES {
-        let builder = Redlock::builder()
-            .masters(fleet.urls())
-            .without_fair_waiting();
+        let builder = patient().masters(fleet.urls()).without_fair_waiting();
         let builder = if probing {
             builder
         } else {

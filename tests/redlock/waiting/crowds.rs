@@ -3,7 +3,7 @@
 
 use super::queue::queued;
 use super::{block_on, eventually, ms, without_polling};
-use crate::fixture::{SOON, connect_with};
+use crate::fixture::{SOON, connect_with, default_timeouts};
 use crate::support::connect_all;
 use quorumlock::{Error, ErrorKind, Lock, Redlock, any, blocking};
 use quorumlock_masters::{Fleet, Network, Rule, Server};
@@ -37,7 +37,7 @@ fn all_waiters_report_masters_that_are_down_or_hung() {
     block_on(async {
         for fail in [Server::kill, Server::pause] {
             let fleet = Fleet::start(3);
-            let redlock = connect_all(fleet.urls()).await;
+            let redlock = default_timeouts::connect_all(fleet.urls()).await;
             fleet.iter().for_each(fail);
             // Silence counts as an outage only after the attempt timeout.
             assert_unreachable(&redlock.lock("c").try_acquire().await.unwrap_err());
@@ -127,10 +127,10 @@ fn a_single_try_behind_waiters_reports_their_outage() {
 fn a_stream_of_equal_waits_gets_a_lock_that_becomes_free() {
     block_on(async {
         let fleet = Fleet::start(3);
-        let holder = connect_all(fleet.urls()).await;
+        let holder = default_timeouts::connect_all(fleet.urls()).await;
         let guard = holder.lock("a").acquire().await.unwrap();
         let network = Network::around(fleet);
-        let redlock = connect_all(network.relay_urls()).await;
+        let redlock = default_timeouts::connect_all(network.relay_urls()).await;
         network.answers(Rule::Delay(ms(30)));
         let (mut waits, mut guard, mut refused) = (JoinSet::new(), Some(guard), 0);
         while refused < 600 {

@@ -1,7 +1,7 @@
 //! Handles are served in their order of arrival, through a queue that cannot affect safety.
 
 use super::{await_waiters_behind, calls, eventually, listening, ms, without_polling};
-use crate::fixture::{connect_with, paused, stored, within};
+use crate::fixture::{connect_with, default_timeouts, paused, stored, within};
 use crate::support::{block_on, completes, connect_all, secs};
 use futures_util::future::select_all;
 use quorumlock::{DisabledFeature, InMemory, Redlock};
@@ -112,8 +112,8 @@ fn two_busy_tasks_do_not_starve_a_distant_handle() {
     block_on(async {
         let network = Network::start(3);
         let (near, far) = (
-            connect_all(network.urls()).await,
-            connect_all(network.relay_urls()).await,
+            default_timeouts::connect_all(network.urls()).await,
+            default_timeouts::connect_all(network.relay_urls()).await,
         );
         network.requests(Rule::Delay(ms(5)));
         let turns = turns_during_twenty(near, far).await;

@@ -3,7 +3,7 @@
 use super::queue::queued;
 use super::{block_on, eventually, ms};
 use crate::fixture::SOON;
-use crate::support::connect_all;
+use crate::support::{connect_all, patient};
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Network, Rule};
 use std::sync::{Arc, Mutex};
@@ -37,7 +37,7 @@ fn a_wait_that_ends_behind_our_own_hold_says_that_it_is_held() {
     block_on(async {
         let fleet = Fleet::start(3);
         let long = Duration::from_secs(600);
-        let builder = Redlock::builder().masters(fleet.urls()).retry(long, long);
+        let builder = patient().masters(fleet.urls()).retry(long, long);
         let redlock = builder.connect().await.unwrap();
         let guard = redlock.lock("a").acquire().await.unwrap();
         let head = tokio::spawn(redlock.lock("a").acquire());

@@ -4,7 +4,9 @@ use super::{
     block_on, calls, channels, connections, eventually, fast_polling, keeps_polling, listening, ms,
     without_polling,
 };
-use crate::fixture::{ROUNDING, SOON, assert_emptied, connect_with, steal_in_memory, within};
+use crate::fixture::{
+    ROUNDING, SOON, assert_emptied, connect_with, default_timeouts, steal_in_memory, within,
+};
 use crate::support::completes;
 use crate::support::connect_all;
 use quorumlock::{Guard, Redlock, WakeUps};
@@ -40,8 +42,8 @@ fn case_26_a_thousand_hand_overs_and_nothing_stays_subscribed() {
     block_on(async {
         let fleet = Fleet::start(3);
         let (one, other) = (
-            connect_all(fleet.urls()).await,
-            connect_all(fleet.urls()).await,
+            default_timeouts::connect_all(fleet.urls()).await,
+            default_timeouts::connect_all(fleet.urls()).await,
         );
         hand_over([&one, &other], 1_000).await;
         fleet.assert_no_key("a", SOON);
@@ -70,7 +72,7 @@ fn case_26_killed_subscribers_wake_within_the_short_pause() {
     block_on(async {
         let fleet = Fleet::start(3);
         let (one, other) = (
-            connect_all(fleet.urls()).await,
+            default_timeouts::connect_all(fleet.urls()).await,
             connect_with(without_polling(fleet.urls())).await,
         );
         for _ in 0..5 {
@@ -125,8 +127,8 @@ fn a_pub_sub_connection_only_while_somebody_waits() {
     block_on(async {
         let fleet = Fleet::start(3);
         let (one, other) = (
-            connect_all(fleet.urls()).await,
-            connect_all(fleet.urls()).await,
+            default_timeouts::connect_all(fleet.urls()).await,
+            default_timeouts::connect_all(fleet.urls()).await,
         );
         let (guard, waiting) = waiter(&one, &other).await;
         // Others that wait for the same or another resource share it.
@@ -259,8 +261,8 @@ fn hand_overs_continue_with_one_silent_master() {
     block_on(async {
         let fleet = Fleet::start(3);
         let (one, other) = (
-            connect_all(fleet.urls()).await,
-            connect_all(fleet.urls()).await,
+            default_timeouts::connect_all(fleet.urls()).await,
+            default_timeouts::connect_all(fleet.urls()).await,
         );
         for server in fleet.iter() {
             server.pause();
@@ -305,7 +307,7 @@ fn many_channels_cost_no_round_trip_each() {
             fleet[0].command(&set).unwrap();
         }
         let network = Network::around(fleet);
-        let redlock = connect_all(network.relay_urls()).await;
+        let redlock = default_timeouts::connect_all(network.relay_urls()).await;
         network.answers(Rule::Delay(ms(100)));
         let watch = Stopwatch::start();
         let waiting: Vec<_> = (0..ALL)

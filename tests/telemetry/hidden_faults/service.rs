@@ -1,6 +1,6 @@
 //! A service in its own process, with a Prometheus exporter and a log.
 
-use crate::support::{block_on, connect_all, ms, secs};
+use crate::support::{block_on, connect_all_with, ms, secs};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use quorumlock::Redlock;
 use quorumlock_masters::{ClientProcess, hear, say};
@@ -121,7 +121,8 @@ pub(super) fn ran_as_service() -> bool {
     tracing::subscriber::set_global_default(subscriber).unwrap();
 
     block_on(async {
-        let redlock = connect_all(urls.split(',').map(str::to_owned)).await;
+        // The faults are measured against the default timeouts.
+        let redlock = connect_all_with(Redlock::builder().masters(urls.split(','))).await;
         tokio::spawn(load.run(redlock));
 
         let is_counter = |line: &&str| !line.starts_with('#') && line.contains("_total");

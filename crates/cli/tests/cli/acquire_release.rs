@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use crate::support::{
-    Running, SOON, Said, WAIT_LIMIT, bare, on, on_urls, output, run, steal, words,
+    Running, SOON, Said, WAIT_LIMIT, bare, default_timeouts, on, on_urls, output, run, steal, words,
 };
 use quorumlock_masters::{Fleet, Server};
 use rustix::process::Signal;
@@ -255,7 +255,7 @@ fn case_41_bad_input_is_refused_before_a_byte_is_sent() {
     let fleet = Fleet::start(1);
     let monitor = fleet[0].monitor().unwrap();
     let check = |line: &str, part: &str| {
-        let said = output(on(&fleet), line.split(' '));
+        let said = output(default_timeouts::on(&fleet), line.split(' '));
         assert!(said.expect(2).err.contains(part), "{line}: {said:?}");
         assert_eq!(said.out, "", "{line}");
     };
@@ -330,7 +330,7 @@ fn masters_come_from_the_flag_the_variable_or_the_file() {
     command.env("QUORUMLOCK_MASTERS_FILE", file);
     output(command, words("status k")).expect(0);
     // `--masters-file` also overrides `QUORUMLOCK_MASTERS`.
-    let mut command = on_urls(&["redis://127.0.0.1:1".to_owned()]);
+    let mut command = default_timeouts::on_urls(&["redis://127.0.0.1:1".to_owned()]);
     command.env("QUORUMLOCK_TIMEOUT", "");
     output(command, ["status", "k", "--masters-file", file]).expect(0);
     output(bare(), words("status k --masters-file /no/such/file")).expect(2);

@@ -7,7 +7,7 @@ use quorumlock_masters::{Cluster, Group, SentinelGroup, Server, eventually};
 use serde_json::{Value, json};
 
 use crate::operating::doctor::{DoctorRun, run_doctor};
-use crate::support::{Said, WAIT_LIMIT, bare, on_urls, output, run, words};
+use crate::support::{Said, WAIT_LIMIT, bare, default_timeouts, output, run, words};
 
 /// Options under which a busy machine causes no timeouts.
 const LONG_TIMEOUTS: &str = "--timeout 20s --max-ttl 10m";
@@ -135,7 +135,7 @@ fn every_subcommand_works_through_sentinels() {
         let urls = [url.replace(from, to)];
         doctor(&urls, "", "unknown").assert_finding("danger", "reachable", &[0], cause);
         let said = output(
-            on_urls(&urls),
+            default_timeouts::on_urls(&urls),
             run(&format!("k {LONG_TIMEOUTS}"), &["true"]),
         );
         assert_no_password(&said);
@@ -150,7 +150,7 @@ fn every_subcommand_works_through_sentinels() {
 fn every_subcommand_works_on_a_cluster() {
     let cluster = Cluster::with(1, &Server::builder().password("s3cret"));
     let (urls, primary) = ([cluster.url()], &cluster[cluster.primary("{locks}")]);
-    let said = output(on_urls(&urls), words("status k"));
+    let said = output(default_timeouts::on_urls(&urls), words("status k"));
     assert!(said.expect(2).err.contains("{locks}:"), "{said:?}");
     doctor(&urls, "", "unknown").assert_finding("danger", "reachable", &[0], "hash tag");
     let new = doctor(&urls, "--prefix {locks}:", "confirmed");
@@ -174,7 +174,7 @@ fn every_subcommand_works_on_a_cluster() {
 
     let ask = |line: &str| {
         output(
-            on_urls(&urls),
+            default_timeouts::on_urls(&urls),
             words(&format!(
                 "{line} {LONG_TIMEOUTS} --prefix {{locks}}: --json"
             )),
@@ -201,7 +201,11 @@ fn doctor_compares_the_url_with_the_replicas() {
     let group = Group::start(2);
     let with = |query: &str| [format!("{}{query}", group[0].url())];
     let admit = format!("masters admit {LONG_TIMEOUTS}");
-    output(on_urls(&with("?replicas=2")), words(&admit)).expect(0);
+    output(
+        default_timeouts::on_urls(&with("?replicas=2")),
+        words(&admit),
+    )
+    .expect(0);
 
     let plain = doctor(&with(""), "", "unconfirmed");
     plain.assert_finding("warning", "failover", &[0], "Replication");
@@ -259,7 +263,7 @@ fn doctor_finds_a_replica_of_a_replica() {
 fn the_child_sees_a_flagged_token_until_the_group_is_admitted() {
     let group = Group::start(1);
     let ask = |arguments: Vec<String>| {
-        let mut command = on_urls(&[group.url(0)]);
+        let mut command = default_timeouts::on_urls(&[group.url(0)]);
         command.args(words("--max-ttl 2s --timeout 1s"));
         command.env("QUORUMLOCK_FENCE_JUMP", "off");
         output(command, arguments)

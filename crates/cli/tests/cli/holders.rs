@@ -1,7 +1,7 @@
 //! Holder identity, fair turns and elections between processes.
 
 use crate::published::rights::create_user;
-use crate::support::{Running, WAIT_LIMIT, on, on_urls, output, run, words};
+use crate::support::{Running, WAIT_LIMIT, default_timeouts, on, on_urls, output, run, words};
 use quorumlock::blocking::Redlock;
 use quorumlock_masters::{Fleet, Server, eventually};
 use rustix::process::Signal;
@@ -138,7 +138,7 @@ fn candidates_keep_their_order_with_a_master_killed_and_one_restarted() {
     fleet.assert_key_on_all("k", WAIT_LIMIT);
     let start = |number: usize| {
         let candidate = Running::start(
-            on(&fleet),
+            default_timeouts::on(&fleet),
             run(&format!("k --fenced --label {number}"), &["sleep", "100"]),
         );
         queued(&fleet, number + 1);

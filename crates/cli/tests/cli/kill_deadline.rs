@@ -7,7 +7,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, children, on, run, steal};
+use crate::support::{
+    JobOutput, Running, SOON, WAIT_LIMIT, children, default_timeouts, run, steal,
+};
 use quorumlock_masters::{Fleet, Stopwatch, eventually, pause};
 use rustix::process::{Signal, kill_process};
 
@@ -47,9 +49,15 @@ fn check(
         words
     };
     let options = format!("{name} --ttl {}ms", ttl.as_millis());
-    let first = Running::start(on(fleet), run(&options, &with_file(one.script(FIRST))));
+    let first = Running::start(
+        default_timeouts::on(fleet),
+        run(&options, &with_file(one.script(FIRST))),
+    );
     one.expect("ready");
-    let second = Running::start(on(fleet), run(&options, &with_file(two.script(SECOND))));
+    let second = Running::start(
+        default_timeouts::on(fleet),
+        run(&options, &with_file(two.script(SECOND))),
+    );
 
     inject(&first);
     assert_eq!(

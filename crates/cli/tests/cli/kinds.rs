@@ -1,7 +1,9 @@
 //! `--once-per`, `--permits` and `--shared` across processes, on masters that fail.
 
 use crate::published::rights::create_user;
-use crate::support::{JobOutput, Running, Said, WAIT_LIMIT, on, on_urls, output, run, words};
+use crate::support::{
+    JobOutput, Running, Said, WAIT_LIMIT, default_timeouts, on, on_urls, output, run, words,
+};
 use quorumlock_masters::{Fleet, eventually};
 use rustix::process::Signal;
 use std::fs;
@@ -259,7 +261,10 @@ fn bad_options_are_refused_before_connecting() {
         ),
     ] {
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-        let said = output(on_urls(&[url]), run(&format!("a -n {options}"), &["true"]));
+        let said = output(
+            default_timeouts::on_urls(&[url]),
+            run(&format!("a -n {options}"), &["true"]),
+        );
         assert!(said.expect(2).err.contains(message), "{said:?}");
         assert!(listener.accept().is_err(), "{options}");
     }

@@ -1,11 +1,11 @@
 //! Restarts, repairs and changes of the maximum TTL, with only short-lived commands as clients.
 
-use crate::support::{Said, WAIT_LIMIT, on, on_urls, output, words};
+use crate::support::{Said, WAIT_LIMIT, default_timeouts, output, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 
 /// Runs a command line with a maximum TTL of 2 s, unless it has its own.
 fn cli(fleet: &Fleet, line: &str) -> Said {
-    let mut command = on(fleet);
+    let mut command = default_timeouts::on(fleet);
     command
         .env("QUORUMLOCK_MAX_TTL", "2s")
         .env("QUORUMLOCK_TIMEOUT", "5s");
@@ -196,7 +196,7 @@ fn repair_as(user: &str) {
             .map(|server| format!("redis://{user}:change-me@{}", server.address()))
             .collect();
         output(
-            on_urls(&urls),
+            default_timeouts::on_urls(&urls),
             words(&format!("--prefix locks: --max-ttl 2s --timeout 5s {line}")),
         )
     };
@@ -284,7 +284,7 @@ fn a_running_spare_is_quarantined_while_a_lock_is_held() {
     fleet[1].command(&words("SET k holder PX 60000")).unwrap();
     let urls = [spare.url(), fleet[1].url(), fleet[2].url()];
     let said = output(
-        on_urls(&urls),
+        default_timeouts::on_urls(&urls),
         words("run k --no-wait --max-ttl 2s -- echo second"),
     );
     assert!(

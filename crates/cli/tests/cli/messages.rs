@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use crate::support::{WAIT_LIMIT, bare, on, on_urls, output, run, steal, words};
+use crate::support::{WAIT_LIMIT, bare, default_timeouts, on, on_urls, output, run, steal, words};
 use quorumlock_masters::{Cluster, Fleet, Server, eventually};
 
 #[test]
@@ -196,7 +196,7 @@ fn a_cluster_url_with_a_database_is_told_about_the_database() {
     let cluster = Cluster::start(0);
     let url = cluster.url().replace('?', "/2?");
     let said = output(
-        on_urls(&[url]),
+        default_timeouts::on_urls(&[url]),
         run("k -n --prefix {a} --timeout 20s", &["true"]),
     );
     assert!(

@@ -1,6 +1,8 @@
 //! `run` names the true reason why it did not get a lock, lost it, or could not start its job.
 
-use crate::support::{JobOutput, Running, WAIT_LIMIT, on, on_urls, output, run, write_program};
+use crate::support::{
+    JobOutput, Running, WAIT_LIMIT, default_timeouts, on, output, run, write_program,
+};
 use quorumlock_masters::{Fleet, Network, Rule, eventually};
 
 #[test]
@@ -30,7 +32,10 @@ fn the_report_of_a_loss_has_the_last_answers() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
     let job_output = JobOutput::new(folder.path(), "job");
     let script = job_output.script("echo ready; sleep 100");
-    let running = Running::start(on(&fleet), run("job --ttl 4s --timeout 4s --json", &script));
+    let running = Running::start(
+        default_timeouts::on(&fleet),
+        run("job --ttl 4s --timeout 4s --json", &script),
+    );
     job_output.expect("ready");
     fleet[0]
         .command(&["ACL", "SETUSER", "default", "-eval"])
@@ -51,7 +56,7 @@ fn a_release_that_timed_out_is_repeated_before_exit() {
         done.display()
     );
     let line = run("job --timeout 2s", &job_output.script(&script));
-    let running = Running::start(on_urls(&network.relay_urls()), line);
+    let running = Running::start(default_timeouts::on_urls(&network.relay_urls()), line);
     job_output.expect("ready");
     relay.requests(Rule::Hold);
     std::fs::write(done, "").unwrap();

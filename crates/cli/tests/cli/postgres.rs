@@ -6,12 +6,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, bare, on_urls, output, run, words};
+use crate::support::{
+    JobOutput, Running, SOON, WAIT_LIMIT, bare, default_timeouts, on_urls, output, run, words,
+};
 use quorumlock_masters::{Database, Postgres};
 use rustix::process::Signal;
 
 fn on(database: &Database) -> Command {
-    on_urls(&[database.url().to_owned()])
+    default_timeouts::on_urls(&[database.url().to_owned()])
 }
 
 #[test]
@@ -244,7 +246,11 @@ fn a_server_that_is_slow_to_connect_is_waited_for() {
     let own = format!(":{}/", server.port());
     let url = server.database().url().replace(&own, &format!(":{port}/"));
     assert!(url.contains(&port.to_string()), "{url}");
-    output(on_urls(&[url]), run("slow --wait 30s", &["true"])).expect(0);
+    output(
+        default_timeouts::on_urls(&[url]),
+        run("slow --wait 30s", &["true"]),
+    )
+    .expect(0);
 }
 
 fn forward(mut from: TcpStream, mut to: TcpStream) {

@@ -1,14 +1,14 @@
 //! libpq's environment variables and password file, against a real server.
 #![cfg(feature = "postgres")]
 
-use crate::support::{on_urls, output, run};
+use crate::support::{default_timeouts, output, run};
 use quorumlock_masters::Postgres;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 #[track_caller]
 fn check(url: &str, env: &[(&str, &str)], code: i32, message: &str) {
-    let mut command = on_urls(&[url.to_owned()]);
+    let mut command = default_timeouts::on_urls(&[url.to_owned()]);
     command.envs(env.iter().copied());
     let said = output(command, run("job --no-wait", &["true"]));
     assert!(said.expect(code).err.contains(message), "{said:?}");

@@ -1,7 +1,7 @@
 //! `--once-per`, `forget` and `status` with a PostgreSQL server.
 #![cfg(feature = "postgres")]
 
-use crate::support::{Running, Said, WAIT_LIMIT, on_urls, output, run, words};
+use crate::support::{Running, Said, WAIT_LIMIT, default_timeouts, on_urls, output, run, words};
 use quorumlock_masters::{Postgres, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -18,14 +18,14 @@ fn command(url: &str, line: &str) -> Said {
 
 fn job(url: &str, options: &str, script: &str) -> Said {
     let arguments = run(options, &["sh", "-c", script]);
-    output(on_urls(&[url.to_owned()]), arguments)
+    output(default_timeouts::on_urls(&[url.to_owned()]), arguments)
 }
 
 /// Starts twelve hosts. A job runs `script` in `folder`, after it has added its period to the file `runs`.
 fn twelve_hosts(url: &str, folder: &Path, options: &str, script: &str) -> [Running; 12] {
     let script = format!("echo $QUORUMLOCK_PERIOD_START >>runs; {script}");
     [(); 12].map(|()| {
-        let mut host = on_urls(&[url.to_owned()]);
+        let mut host = default_timeouts::on_urls(&[url.to_owned()]);
         host.current_dir(folder);
         Running::start(host, run(options, &["sh", "-c", &script]))
     })

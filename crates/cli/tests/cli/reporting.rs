@@ -2,7 +2,9 @@
 
 use std::process::Stdio;
 
-use crate::support::{JobOutput, Running, SOON, Said, bare, on, output, run, words};
+use crate::support::{
+    JobOutput, Running, SOON, Said, bare, default_timeouts, on, output, run, words,
+};
 use quorumlock_masters::{Fleet, eventually};
 
 /// Runs the command twice: with standard output on a full disk, and on a closed pipe.
@@ -75,7 +77,9 @@ fn a_hung_majority_is_unreachable_even_if_the_minority_denies() {
         "release k --force --json",
         "extend k --token mine --ttl 1s --json",
     ] {
-        let error = &output(on(&fleet), words(line)).expect(69).json()["error"];
+        let error = &output(default_timeouts::on(&fleet), words(line))
+            .expect(69)
+            .json()["error"];
         assert_eq!(error["kind"], "unreachable", "{line}");
         // An extension does not wait for the third master's answer, which could change nothing.
         let third = &error["masters"][2]["answer"];

@@ -1,10 +1,13 @@
 //! Restart quarantine and fencing tokens, as seen by short-lived CLI processes.
 
-use crate::support::{WAIT_LIMIT, on, output, run, words};
+use crate::support::{WAIT_LIMIT, default_timeouts, on, output, run, words};
 use quorumlock_masters::{Fleet, eventually};
 
 fn memberships(fleet: &Fleet, options: &str) -> Vec<String> {
-    let said = output(on(fleet), words(&format!("status k --json {options}")));
+    let said = output(
+        default_timeouts::on(fleet),
+        words(&format!("status k --json {options}")),
+    );
     let status = said.json();
     let masters = status["resources"][0]["masters"].as_array().unwrap();
     let of = |master: &serde_json::Value| master["membership"].as_str().unwrap().to_owned();
@@ -17,24 +20,42 @@ fn r25_commands_keep_a_master_out_that_restarted() {
     let fleet = Fleet::start(3);
     // The quarantine must outlast two commands that each wait for the paused master.
     let ttls = "--max-ttl 10s --ttl 3s";
-    output(on(&fleet), run(&format!("k {ttls}"), &["true"])).expect(0);
+    output(
+        default_timeouts::on(&fleet),
+        run(&format!("k {ttls}"), &["true"]),
+    )
+    .expect(0);
     fleet[0].restart();
-    output(on(&fleet), run(&format!("k {ttls}"), &["true"])).expect(0);
+    output(
+        default_timeouts::on(&fleet),
+        run(&format!("k {ttls}"), &["true"]),
+    )
+    .expect(0);
     fleet[1].pause();
-    let said = output(on(&fleet), run(&format!("k --no-wait {ttls}"), &["true"]));
+    let said = output(
+        default_timeouts::on(&fleet),
+        run(&format!("k --no-wait {ttls}"), &["true"]),
+    );
     let reported = &said.expect(69).err;
     assert!(
         reported.contains("quarantined after a restart"),
         "{reported}"
     );
-    let said = output(on(&fleet), words("status k --max-ttl 10s"));
+    let said = output(
+        default_timeouts::on(&fleet),
+        words("status k --max-ttl 10s"),
+    );
     assert!(said.out.contains("quarantined for another"), "{said:?}");
     let verdict = said.out.lines().next().unwrap_or_default();
     assert!(
         verdict.starts_with("k: unknown, and cannot be locked for "),
         "{said:?}"
     );
-    output(on(&fleet), run(&format!("k --wait 30s {ttls}"), &["true"])).expect(0);
+    output(
+        default_timeouts::on(&fleet),
+        run(&format!("k --wait 30s {ttls}"), &["true"]),
+    )
+    .expect(0);
     fleet[1].resume();
     let all = || memberships(&fleet, "--max-ttl 10s") == ["member"; 3];
     assert!(eventually(WAIT_LIMIT, all));

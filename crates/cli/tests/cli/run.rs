@@ -5,7 +5,9 @@ use std::io::Write;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::support::{JobOutput, Running, SOON, Said, WAIT_LIMIT, on, on_urls, output, run, steal};
+use crate::support::{
+    JobOutput, Running, SOON, Said, WAIT_LIMIT, default_timeouts, on, output, run, steal,
+};
 use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
 use rustix::process::Signal;
 
@@ -373,7 +375,7 @@ fn masters_too_slow_for_the_ttl_give_too_slow() {
         .for_each(|relay| relay.answers(Rule::Delay(Duration::from_millis(120))));
     let line = "run k --ttl 200ms --no-wait --timeout 5s --report - -- true";
     // A quorum grants, but less than the grace and 50 ms is then left.
-    let said = output(on_urls(&urls), line.split(' '));
+    let said = output(default_timeouts::on_urls(&urls), line.split(' '));
     assert_eq!(said.expect(69).report()["error"]["kind"], "too_slow");
     fleet.assert_no_key("k", SOON);
 }
@@ -382,11 +384,11 @@ fn masters_too_slow_for_the_ttl_give_too_slow() {
 fn a_stopped_minority_does_not_hold_up_the_command() {
     let fleet = Fleet::start(3);
     // Admit all masters first: an incomplete new deployment would be quarantined.
-    output(on(&fleet), run("k", &["true"])).expect(0);
+    output(default_timeouts::on(&fleet), run("k", &["true"])).expect(0);
     fleet[2].pause();
     let watch = Stopwatch::start();
     output(
-        on(&fleet),
+        default_timeouts::on(&fleet),
         run("k --ttl 1m --timeout 20s --connect-timeout 20s", &["true"]),
     )
     .expect(0);

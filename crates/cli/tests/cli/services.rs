@@ -1,6 +1,8 @@
 //! `run` as a wrapper: signals for a service, systemd's variables, flock's options and nesting.
 
-use crate::support::{JobOutput, Running, WAIT_LIMIT, on, output, run, steal, words};
+use crate::support::{
+    JobOutput, Running, WAIT_LIMIT, default_timeouts, on, output, run, steal, words,
+};
 use quorumlock_masters::Fleet;
 use rustix::process::Signal;
 use std::process::Command;
@@ -66,16 +68,20 @@ fn sockets_and_the_watchdog_of_a_unit_pass_to_command() {
 #[test]
 fn the_options_of_flock_work_or_point_to_ours() {
     let fleet = Fleet::start(1);
-    let status = |options: &str| output(on(&fleet), run(options, &["true"]));
+    let status = |options: &str| output(default_timeouts::on(&fleet), run(options, &["true"]));
     assert!(status("k --timeout 1").expect(2).err.contains("--wait 1s"));
-    output(on(&fleet), words("acquire k --shared --ttl 1m")).expect(0);
+    output(
+        default_timeouts::on(&fleet),
+        words("acquire k --shared --ttl 1m"),
+    )
+    .expect(0);
     for (options, expected) in [("-xn", 75), ("-e --nb", 75), ("-nsx", 75), ("-nxs", 0)] {
         status(&format!("k {options}")).expect(expected);
     }
     for _ in 0..2 {
         assert_eq!(status("job -q --once-per 36500d").expect(0).err, "");
     }
-    output(on(&fleet), words("acquire -qh --ttl 1m")).expect(2);
+    output(default_timeouts::on(&fleet), words("acquire -qh --ttl 1m")).expect(2);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! In a snapshot, `@N` is the address of master N, and `…` matches a measured time or the part of
 //! a line that depends on the server's version or the operating system.
 
-use crate::support::{Said, WAIT_LIMIT, bare, on, on_urls, output, words};
+use crate::support::{Said, WAIT_LIMIT, bare, default_timeouts, on_urls, output, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 
 const ACQUIRE: &str = "acquire k --ttl 60s --no-wait --timeout 10s";
@@ -31,13 +31,21 @@ fn check(fleet: &Fleet, line: &str, status: i32, snapshot: &str) {
     for (number, master) in (1..).zip(fleet.iter()) {
         snapshot = snapshot.replace(&format!("@{number}"), &master.address().to_string());
     }
-    assert_snapshot(&output(on(fleet), words(line)), status, &snapshot);
+    assert_snapshot(
+        &output(default_timeouts::on(fleet), words(line)),
+        status,
+        &snapshot,
+    );
 }
 
 /// Starts and admits one master per entry, then sends it that entry's command.
 fn fleet_after(commands: &[&str]) -> Fleet {
     let fleet = Fleet::start(commands.len());
-    output(on(&fleet), words("masters admit --timeout 10s")).expect(0);
+    output(
+        default_timeouts::on(&fleet),
+        words("masters admit --timeout 10s"),
+    )
+    .expect(0);
     for (master, command) in fleet.iter().zip(commands) {
         master
             .command(&command.split(' ').collect::<Vec<_>>())
@@ -101,7 +109,7 @@ fn quarantine() {
     fleet[0].restart();
     // The quarantine begins once an acquiring client has written the restart marker.
     assert!(eventually(WAIT_LIMIT, || {
-        output(on(&fleet), words("run other -- true")).expect(0);
+        output(default_timeouts::on(&fleet), words("run other -- true")).expect(0);
         fleet[0]
             .get("quorumlock:member")
             .is_some_and(|marker| marker.starts_with(b"member "))

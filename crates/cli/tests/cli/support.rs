@@ -19,6 +19,8 @@ use serde_json::Value;
 pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// How soon a released key must be gone. Far below the default TTL, so expiry cannot explain it.
 pub(crate) const SOON: Duration = Duration::from_secs(2);
+/// The timeout for a request or a connect, where it is not the test's subject.
+pub(crate) const PATIENCE: &str = "20s";
 
 /// The command, without masters, and without any variable that would change what it does.
 pub(crate) fn bare() -> Command {
@@ -59,7 +61,8 @@ pub(crate) fn without_terminal(fleet: &Fleet, path: &str) -> Command {
     let mut command = program("setsid");
     command
         .arg(path)
-        .env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+        .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
+        .env("QUORUMLOCK_TIMEOUT", PATIENCE);
     command
 }
 
@@ -69,11 +72,30 @@ pub(crate) fn write_program(path: &Path, text: impl AsRef<[u8]>) {
     std::fs::set_permissions(path, PermissionsExt::from_mode(0o755)).unwrap();
 }
 
-/// The command on these URLs.
+/// The command on these URLs, with timeouts that a busy host does not reach.
 pub(crate) fn on_urls(urls: &[String]) -> Command {
-    let mut command = bare();
-    command.env("QUORUMLOCK_MASTERS", urls.join(","));
+    let mut command = default_timeouts::on_urls(urls);
+    // PostgreSQL has no such setting.
+    if !urls.iter().any(|url| url.starts_with("postgres")) {
+        command.env("QUORUMLOCK_TIMEOUT", PATIENCE);
+    }
     command
+}
+
+/// The command with its own timeouts, for tests in which a master hangs or is late.
+pub(crate) mod default_timeouts {
+    use quorumlock_masters::Fleet;
+    use std::process::Command;
+
+    pub(crate) fn on(fleet: &Fleet) -> Command {
+        on_urls(&fleet.urls())
+    }
+
+    pub(crate) fn on_urls(urls: &[String]) -> Command {
+        let mut command = super::bare();
+        command.env("QUORUMLOCK_MASTERS", urls.join(","));
+        command
+    }
 }
 
 /// A command that runs for longer is considered hung.

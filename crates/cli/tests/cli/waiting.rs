@@ -4,7 +4,9 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::support::{Running, Said, WAIT_LIMIT, on, on_urls, output, run, steal, words};
+use crate::support::{
+    Running, Said, WAIT_LIMIT, default_timeouts, on, on_urls, output, run, steal, words,
+};
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -15,7 +17,7 @@ fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
     fleet[2].pause();
     let wait = Duration::from_secs(1);
     let gives_up = |line: &str| {
-        let mut command = on(&fleet);
+        let mut command = default_timeouts::on(&fleet);
         // A step that the wait does not bound would last for one of these.
         command
             .env("QUORUMLOCK_CONNECT_TIMEOUT", "60s")
@@ -61,8 +63,12 @@ fn reported_wait(message: &str) -> Duration {
 #[test]
 fn a_short_wait_gets_a_free_lock_while_a_minority_hangs() {
     let network = Network::start(3);
-    let run_within =
-        |options: &str| output(on_urls(&network.relay_urls()), run(options, &["true"]));
+    let run_within = |options: &str| {
+        output(
+            default_timeouts::on_urls(&network.relay_urls()),
+            run(options, &["true"]),
+        )
+    };
     // Admit all masters first: an incomplete new deployment would be quarantined.
     run_within("k").expect(0);
     network.answers(Rule::Delay(Duration::from_millis(4)));

@@ -8,7 +8,7 @@ mod unknown;
 
 use quorumlock_masters::{Group, Server, eventually};
 
-use crate::support::{Said, WAIT_LIMIT, on_urls, output, words};
+use crate::support::{Said, WAIT_LIMIT, default_timeouts, output, words};
 
 /// Options under which a busy machine causes no timeouts, and no quarantine ends.
 const PATIENT: &str = "--timeout 20s --connect-timeout 20s --max-ttl 10m";
@@ -16,7 +16,7 @@ const PATIENT: &str = "--timeout 20s --connect-timeout 20s --max-ttl 10m";
 const WAITING: &str = "--connect-timeout 2s --max-ttl 10m";
 
 fn ask(url: &str, options: &str, line: &str) -> Said {
-    let mut command = on_urls(&[url.to_owned()]);
+    let mut command = default_timeouts::on_urls(&[url.to_owned()]);
     command.args(words(options));
     output(command, words(line))
 }

@@ -64,7 +64,8 @@ fn this_test() -> Command {
     let thread = std::thread::current();
     let mut command = program(std::env::current_exe().unwrap().to_str().unwrap());
     command
-        .args(["--nocapture", "--exact", thread.name().unwrap()])
+        .args(["--include-ignored", "--nocapture", "--exact"])
+        .arg(thread.name().unwrap())
         .env(CHILD, "1");
     command
 }

@@ -1,6 +1,6 @@
 //! The URL of a Sentinel group or Cluster, as people and other clients write it.
 
-use crate::support::{bare, on_urls, output, run, sentinel, words};
+use crate::support::{bare, default_timeouts, output, run, sentinel, words};
 use quorumlock::MasterAddress;
 use quorumlock::config::MasterList;
 use quorumlock_masters::Fleet;
@@ -54,7 +54,10 @@ fn a_symfony_dsn_that_is_also_our_url_gets_the_advice_as_a_warning() {
     let fleet = Fleet::start(1);
     for name in ["redis_sentinel", "sentinel_master"] {
         let url = format!("{}?{name}=main", fleet[0].url());
-        let said = output(on_urls(&[url]), run("k --timeout 20s", &["true"]));
+        let said = output(
+            default_timeouts::on_urls(&[url]),
+            run("k --timeout 20s", &["true"]),
+        );
         let ours = format!("redis+sentinel://{}/main?replicas=R", fleet[0].address());
         assert!(said.expect(0).err.contains(&ours), "{said:?}");
     }
@@ -115,9 +118,9 @@ fn a_group_named_with_an_at_sign_is_found_through_spaced_hosts() {
     let [one, other] = sentinels.each_ref().map(|sentinel| sentinel.address());
     let url = |name| [format!("redis+sentinel://{one}, {other}/{name}?replicas=0")];
     let acquire = words("acquire k -n --ttl 1m --timeout 20s");
-    output(on_urls(&url("db1@internal")), acquire).expect(0);
+    output(default_timeouts::on_urls(&url("db1@internal")), acquire).expect(0);
     let second = run("k -n --timeout 20s", &["true"]);
-    output(on_urls(&url("db1%40internal")), second).expect(75);
+    output(default_timeouts::on_urls(&url("db1%40internal")), second).expect(75);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use quorumlock_masters::Server;
 use tempfile::tempdir;
 
 use super::shell;
-use crate::support::{on_urls, output};
+use crate::support::{default_timeouts, output};
 
 #[test]
 fn evaluated_json_executes_nothing() {
@@ -65,7 +65,7 @@ fn no_part_of_a_password_appears_in_any_output() {
             "URL",
         ] {
             for json in ["0", "1"] {
-                let mut command = on_urls(std::slice::from_ref(&url));
+                let mut command = default_timeouts::on_urls(std::slice::from_ref(&url));
                 command.env("QUORUMLOCK_JSON", json);
                 let said = output(
                     command,

@@ -27,6 +27,7 @@ fn helper_after_term(fleet: &Fleet, recipe: &str) -> Child {
     let mut helper = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
+        .stderr(Stdio::null())
         .spawn()
         .unwrap();
 
@@ -46,7 +47,7 @@ fn a_graceful_stop_keeps_the_lock_until_the_caller_finishes() {
     for recipe in [NODE, GO] {
         let contend = || {
             let arguments = run("job --no-wait", &["true"]);
-            on(&fleet).args(arguments).status().unwrap().code()
+            on(&fleet).args(arguments).output().unwrap().status.code()
         };
         let mut helper = helper_after_term(&fleet, recipe);
         assert_eq!(contend(), Some(75));

@@ -66,7 +66,7 @@ pub(crate) fn shell(folder: &Path, script: &str) -> Output {
     support::program("bash")
         .args(["-c", script])
         .current_dir(folder)
-        // Debian's own python comes first: `./check` installs its packages.
+        // Debian's own python comes first: `./check --all` installs its packages.
         .env("PATH", format!("{programs}:/usr/bin:{path}"))
         .env("XDG_RUNTIME_DIR", folder)
         .env("TMPDIR", folder)

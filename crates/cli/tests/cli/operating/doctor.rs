@@ -8,7 +8,9 @@ use std::time::Duration;
 use quorumlock_masters::{Fleet, Relay, Reply, Rule, Server, Shift, eventually};
 use serde_json::Value;
 
-use crate::support::{Said, WAIT_LIMIT, on, on_urls, output, run, sentinel, words};
+use crate::support::{
+    Said, WAIT_LIMIT, default_timeouts, on, on_urls, output, run, sentinel, words,
+};
 
 /// The result of one `doctor` run.
 pub(crate) struct DoctorRun {
@@ -17,7 +19,10 @@ pub(crate) struct DoctorRun {
 }
 
 pub(crate) fn run_doctor(urls: &[String], options: &str) -> DoctorRun {
-    let said = output(on_urls(urls), words(&format!("doctor --json {options}")));
+    let said = output(
+        default_timeouts::on_urls(urls),
+        words(&format!("doctor --json {options}")),
+    );
     let findings = said.json()["findings"].as_array().unwrap().clone();
     DoctorRun { said, findings }
 }
@@ -286,7 +291,11 @@ fn a_new_deployment_that_is_not_complete_is_named() {
     let seen = run_doctor(&fleet.urls(), "--max-ttl 10m");
     seen.said.expect(1);
     seen.assert_finding("danger", "restarts", &[0, 1], "No lock can be acquired");
-    output(on(&fleet), run("k --no-wait --max-ttl 10m", &["true"])).expect(69);
+    output(
+        default_timeouts::on(&fleet),
+        run("k --no-wait --max-ttl 10m", &["true"]),
+    )
+    .expect(69);
     fleet[2].resume();
     run_doctor(&fleet.urls(), "--max-ttl 10m --timeout 20s").assert_none("danger");
     let strict = run_doctor(&fleet.urls(), "--max-ttl 10m --restarts strict");

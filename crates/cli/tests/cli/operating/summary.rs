@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use quorumlock_masters::{Fleet, Relay, Rule};
 
-use crate::support::{on, on_urls, output, run, words};
+use crate::support::{default_timeouts, on, output, run, words};
 
 const REMEDY: &str = "masters admit --max-ttl 60s";
 
 /// The report, without its line breaks and alignment.
 fn doctor(urls: &[String], options: &str, status: i32) -> String {
-    let said = output(on_urls(urls), words(&format!("doctor {options}")));
+    let said = output(
+        default_timeouts::on_urls(urls),
+        words(&format!("doctor {options}")),
+    );
     Vec::from_iter(said.expect(status).out.split_whitespace()).join(" ")
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use quorumlock_masters::{Cluster, Group, SentinelGroup, Server};
 
 use super::rights::refusals;
-use crate::support::{on_urls, output, words};
+use crate::support::{default_timeouts, output, words};
 
 fn docs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
@@ -63,7 +63,7 @@ fn apply(servers: &[Server], commands: &str) {
 /// Uses every feature as the user `app`, and then `doctor` with the operator's rules.
 fn exercise(url: &str, prefix: &str, nodes: &[Server], grant_operator: impl Fn()) {
     let ask = |line: &str| {
-        let mut command = on_urls(&[url.replacen("//", "//app:PASSWORD@", 1)]);
+        let mut command = default_timeouts::on_urls(&[url.replacen("//", "//app:PASSWORD@", 1)]);
         command.args(words("--timeout 20s --connect-timeout 20s --max-ttl 10m"));
         command.args(["--prefix", prefix]);
         output(command, words(line))
