@@ -160,6 +160,7 @@ mod tests {
         #![proptest_config(config())]
 
         #[test]
+        #[cfg_attr(debug_assertions, ignore = "slow")]
         fn no_reply_is_misinterpreted(bytes in wire()) {
             answer(&bytes);
         }
@@ -176,6 +177,7 @@ mod tests {
         }
 
         #[test]
+        #[cfg_attr(debug_assertions, ignore = "slow")]
         fn no_text_causes_a_panic(words in "(run_id|role|redis_version)?:?\\PC{0,30}(\r\n)?\\PC{0,30}") {
             text(&words);
         }

@@ -123,7 +123,7 @@ async fn run_client(world: &World<'_>, index: usize, seen: &RefCell<BTreeSet<(us
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn external_locks_wait_for_restarts_and_not_for_flushes() {
     let seen = RefCell::default();
     for seed in 0..180 {

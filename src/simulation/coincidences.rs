@@ -9,6 +9,7 @@ use crate::config::Topology;
 use crate::lock::Restarts::*;
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_dropped_handle_does_not_restore_its_max_ttl() {
     passes(&Plan {
         seed: 416297570,
@@ -49,6 +50,7 @@ fn a_dropped_handle_does_not_restore_its_max_ttl() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_failed_raise_blames_no_master_that_is_about_to_answer() {
     passes(&Plan {
         seed: 416297825,
@@ -95,6 +97,7 @@ fn a_failed_raise_blames_no_master_that_is_about_to_answer() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_failed_raise_of_a_set_blames_no_other_master() {
     passes(&Plan {
         seed: 416294405,
@@ -176,6 +179,7 @@ fn a_clock_jumps_at_the_moment_of_a_grant() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_paused_client_finds_its_socket_silent() {
     passes(&Plan {
         seed: 416283169,
@@ -213,6 +217,7 @@ fn a_paused_client_finds_its_socket_silent() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_short_campaign_finds_its_sockets_silent() {
     passes(&Plan {
         seed: 416285556,
@@ -250,6 +255,7 @@ fn a_short_campaign_finds_its_sockets_silent() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_end_of_a_short_wait_blames_no_distant_master() {
     passes(&Plan {
         seed: 416287581,
@@ -284,6 +290,7 @@ fn the_end_of_a_short_wait_blames_no_distant_master() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_late_grant_of_a_set_gets_the_token_that_it_lacks() {
     passes(&Plan {
         seed: 500977,
@@ -320,6 +327,7 @@ fn a_late_grant_of_a_set_gets_the_token_that_it_lacks() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn status_does_not_trust_the_max_ttl_of_emptied_masters() {
     passes(&Plan {
         seed: 517526,
@@ -349,6 +357,7 @@ fn status_does_not_trust_the_max_ttl_of_emptied_masters() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_reset_during_the_last_attempt_is_no_outage() {
     passes(&Plan {
         seed: 514661,
@@ -382,7 +391,7 @@ fn a_reset_during_the_last_attempt_is_no_outage() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_release_by_token_deletes_what_a_replaced_socket_sets_later() {
     passes(&Plan {
         seed: 517644,
@@ -420,6 +429,7 @@ fn a_release_by_token_deletes_what_a_replaced_socket_sets_later() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_wait_that_ends_during_a_reconnection_reports_no_outage() {
     passes(&Plan {
         seed: 615076,
@@ -454,6 +464,7 @@ fn a_wait_that_ends_during_a_reconnection_reports_no_outage() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn an_attempt_at_the_deadline_does_not_hide_an_outage() {
     passes(&Plan {
         seed: 603231,
@@ -487,6 +498,7 @@ fn an_attempt_at_the_deadline_does_not_hide_an_outage() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_clock_jump_before_the_grant_leaves_a_split_vote() {
     passes(&Plan {
         seed: 818092,
@@ -534,6 +546,7 @@ fn a_clock_jump_before_the_grant_leaves_a_split_vote() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_roll_call_leaves_a_demoted_primary() {
     passes(&Plan {
         seed: 416285764,
@@ -566,6 +579,7 @@ fn a_roll_call_leaves_a_demoted_primary() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_slot_that_a_clock_jump_doubled_leaves_the_others_free() {
     passes(&Plan {
         seed: 416292973,
@@ -616,6 +630,7 @@ fn a_slot_that_a_clock_jump_doubled_leaves_the_others_free() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_wait_behind_a_dead_client_names_the_queue() {
     let crowd = Client {
         tasks: 20,
@@ -657,6 +672,7 @@ fn a_wait_behind_a_dead_client_names_the_queue() {
 
 /// Each try waits for two silent masters, so its keys are in the way of every extension.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_holder_leaves_the_keys_of_a_rival_that_keeps_trying() {
     let aligned = |job, tasks, wait| Client {
         tasks,
@@ -694,6 +710,7 @@ fn a_holder_leaves_the_keys_of_a_rival_that_keeps_trying() {
 
 /// The pause is the first round trip that the link measures.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_silent_socket_is_replaced_promptly_after_a_pause() {
     let clients = vec![
         Client {
@@ -725,6 +742,7 @@ fn a_silent_socket_is_replaced_promptly_after_a_pause() {
 
 /// A restore begins 5 ms before its caller's deadline, and the replicas need 4 ms.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_end_of_a_wait_blames_no_healthy_replica() {
     let waiting = |job, tasks, wait, hold| Client {
         tasks,
@@ -760,6 +778,7 @@ fn the_end_of_a_wait_blames_no_healthy_replica() {
 /// The reader's first grant reveals the new marker. Its next probe is denied, and its last attempt
 /// is cut short.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_wait_does_not_blame_a_master_that_has_since_denied_its_probe() {
     let clients = vec![
         client(Fenced, 200, 200),
@@ -791,6 +810,7 @@ fn a_wait_does_not_blame_a_master_that_has_since_denied_its_probe() {
 
 /// All sockets of a handle are reset 16 ms before the deadline of a task that waits behind its holder.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_wait_may_end_while_its_handle_reconnects() {
     let clients = vec![
         Client {
@@ -830,6 +850,7 @@ fn a_wait_may_end_while_its_handle_reconnects() {
 
 /// A master of a bare quorum hangs just after its grant, and the job begins a second later.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_periodic_job_may_lose_a_lock_that_never_spread() {
     let idle = |pause, lifetime| Client {
         tasks: 0,

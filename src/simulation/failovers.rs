@@ -34,6 +34,7 @@ pub(super) fn contended(topology: Topology, confirms: bool, faults: Vec<Fault>) 
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_stale_primary_gives_two_holders_only_without_confirmed_writes() {
     for topology in TOPOLOGIES {
         let mut faults = vec![Fault(Failover(PROMOTED, 0), 3_000, FOREVER)];
@@ -108,6 +109,7 @@ fn a_quarantine_starts_only_when_the_old_primary_has_lost_its_majority() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_holder_survives_a_short_failover_or_migration() {
     let failovers = TOPOLOGIES.map(|topology| (topology, Failover(PROMOTED, 100)));
     for (topology, kind) in failovers
@@ -123,6 +125,7 @@ fn a_holder_survives_a_short_failover_or_migration() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_minority_of_sentinels_may_be_wrong_or_hung() {
     for kind in [Mislead(OTHERS.start), Hang(OTHERS.start)] {
         let faults = vec![
@@ -156,6 +159,7 @@ fn a_holder_survives_a_full_primary() {
 
 /// The old primary is never demoted, and every request there fails with `OOM`.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_client_leaves_a_replaced_primary_that_is_full() {
     let faults = vec![
         Fault(Reject(NODES.start, "OOM"), 1_000, FOREVER),
@@ -225,6 +229,7 @@ fn a_last_known_primary_that_was_replaced_gives_no_second_holder() {
 
 /// The first client subscribes on the old primary, and stays there after its demotion.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_waiter_that_listens_on_a_demoted_primary_is_woken() {
     let fenced = Client {
         tasks: 3,

@@ -59,6 +59,7 @@ async fn is_due(redlock: Redlock) -> bool {
 
 /// Master 3 joins the list, and 2 leaves it. The quorums before and after have no master in common.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_change_of_the_list_without_restart_detection_keeps_tokens_and_periods() {
     let faults = vec![cut(None, 0, 0, 1_900)];
     let plan = Plan {

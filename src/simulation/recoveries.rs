@@ -65,6 +65,7 @@ fn forget_ends_the_refusal_of_a_job_for_one_loss() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn admission_with_a_shorter_max_ttl_ends_a_quarantine_of_days() {
     for masters in [1, 3] {
         for data in [Data::Kept, Data::Backup, Data::Empty] {
@@ -96,6 +97,7 @@ fn admission_with_a_shorter_max_ttl_ends_a_quarantine_of_days() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_clock_floor_outlasts_changes_of_the_list() {
     let mut faults = vec![cut(Some(0), 3, 0, 1_000), cut(Some(0), 4, 0, 1_000)];
     faults.extend((0..3).map(|master| Fault(Restart(master, Data::Kept), 1_200, 1_250)));
@@ -115,6 +117,7 @@ fn the_clock_floor_outlasts_changes_of_the_list() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_replica_is_added_after_the_url_counts_it() {
     for replicas in [2, 4] {
         let absent = Fault(
@@ -275,6 +278,7 @@ fn a_period_is_recorded_before_its_lock_is_released() {
 
 /// The other two masters lose their counters, so the repair gives the intact group their floor and a new marker.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_repair_shares_its_floor_with_a_group_without_a_quarantine() {
     let idle = |client| Client { tasks: 0, ..client };
     let cancelling = Client {

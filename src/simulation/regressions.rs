@@ -96,6 +96,7 @@ fn a_competing_call_is_not_reported_as_a_queue() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn tokens_grow_when_five_masters_become_three() {
     let clients = vec![client(Set, 20, 300), client(Fenced, 20, 300)];
     let faults = vec![
@@ -112,6 +113,7 @@ fn tokens_grow_when_five_masters_become_three() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn tokens_grow_when_a_master_is_replaced() {
     let clients = vec![client(Fenced, 20, 100), client(Fenced, 20, 300)];
     let faults = vec![cut(Some(0), 0, 100, FOREVER), delay(None, Some(1), 15, 0)];
@@ -124,6 +126,7 @@ fn tokens_grow_when_a_master_is_replaced() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_dead_master_is_replaced_by_removing_it_first() {
     let faults = vec![Fault(Restart(2, Kept), 1_000, FOREVER)];
     let clients = vec![client(Fenced, 20, 300); 2];
@@ -149,6 +152,7 @@ fn a_changed_max_ttl_stays_after_restarts() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_wrong_max_ttl_on_two_empty_masters_is_corrected() {
     let faults = vec![
         Fault(Cut(Link(Some(0), None), Both), 2_000, 5_000),
@@ -165,6 +169,7 @@ fn a_wrong_max_ttl_on_two_empty_masters_is_corrected() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_writer_without_a_quorum_lets_readers_in() {
     let reader = Client {
         tasks: 2,
@@ -178,6 +183,7 @@ fn a_writer_without_a_quorum_lets_readers_in() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_client_that_cannot_win_does_not_starve_another() {
     let loser = Client {
         tasks: 2,
@@ -195,6 +201,7 @@ fn a_client_that_cannot_win_does_not_starve_another() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn no_slow_master_sets_the_pace() {
     for slow in 0..3 {
         let faults = vec![delay(None, Some(slow), 40, 0)];
@@ -206,6 +213,7 @@ fn no_slow_master_sets_the_pace() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn permits_and_readers_are_granted_together() {
     let crowd = |job, tasks| Client {
         tasks,
@@ -226,6 +234,7 @@ fn permits_and_readers_are_granted_together() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_campaign_ends_within_its_wait() {
     let candidate = Client {
         wait: 300,
@@ -238,6 +247,7 @@ fn a_campaign_ends_within_its_wait() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_silent_socket_is_replaced_soon_after_a_partition() {
     let (all, healed) = (Link(None, None), 4_700);
     let faults = vec![
@@ -341,6 +351,7 @@ fn every_lock_reaches_a_master_that_has_stopped_refusing() {
 
 /// A SET is delayed on a socket that is then replaced, and arrives when its handle has been dropped.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_set_that_outlasts_its_handle_is_deleted() {
     let short_lived = Client {
         tasks: 2,
@@ -356,6 +367,7 @@ fn a_set_that_outlasts_its_handle_is_deleted() {
 
 /// When the partition ends, a rival's delayed SET arrives just before an extension whose round is over.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_late_reply_about_a_contender_does_not_keep_the_key_from_a_master() {
     let crowd = Client {
         tasks: 3,
@@ -377,6 +389,7 @@ fn a_late_reply_about_a_contender_does_not_keep_the_key_from_a_master() {
 
 /// Master 1 reconnects while an early extension for master 2 is in flight.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_master_that_reconnects_during_an_extension_gets_the_key_without_a_pause() {
     let crowd = Client {
         tasks: 6,

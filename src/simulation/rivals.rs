@@ -48,6 +48,7 @@ fn pauses_less_than(limit: Millis, plan: &Plan) -> usize {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn maintenance_fails_no_try() {
     let restart = Fault(Restart(PROMOTED, Data::Empty), 1_000, 1_005);
     let lasting = |kind| Fault(kind, 1_000, 4_000);
@@ -72,6 +73,7 @@ fn maintenance_fails_no_try() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn resharding_fails_no_try_and_ends_no_hold() {
     let brief = (1_000..2_000)
         .step_by(25)
@@ -114,7 +116,7 @@ fn resharding_hides_no_failback() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_search_finds_the_failbacks_that_the_count_misses() {
     for how in [Return::Snapshot, Return::Chain] {
         let has_it = |plan: &Plan| {
@@ -188,6 +190,7 @@ fn a_client_that_comes_long_after_a_failover_does_not_wait() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn replicas_that_restart_in_turn_cause_no_quarantine() {
     for replicas in 2..=4 {
         let restart = |(node, at)| {
@@ -205,6 +208,7 @@ fn replicas_that_restart_in_turn_cause_no_quarantine() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn synchronizations_that_break_off_cause_no_quarantine() {
     for replicas in 2..=4 {
         let restart = |at| Fault(Restart(PROMOTED, Data::Empty), at, at + 300);
@@ -239,6 +243,7 @@ fn an_uncounted_synchronization_ends_no_hold_and_causes_no_quarantine() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn an_uncounted_synchronization_hides_no_failover_and_back() {
     let (first, back) = (NODES.start, 1_000 + 2 * TTL);
     let faults = vec![

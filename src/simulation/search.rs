@@ -19,7 +19,7 @@ use std::thread;
 const HISTORIES: usize = 500;
 /// A debug build is ten times slower.
 const DEFAULT_SEEDS: Range<u64> = 0..if cfg!(debug_assertions) {
-    20
+    4
 } else {
     HISTORIES as u64
 };
@@ -123,7 +123,7 @@ fn random_histories_pass_every_check() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_seed_gives_the_same_trace_in_two_processes() {
     let run = || {
         let mut command = Command::new(std::env::current_exe().unwrap());

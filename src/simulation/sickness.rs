@@ -9,7 +9,7 @@ use super::regressions::{client, cut, passes, passing_histories, plan};
 
 /// One of the three masters has the lock's queue.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn no_sick_master_delays_the_hand_overs() {
     for sickness in SICKNESSES {
         for master in 0..3 {
@@ -27,7 +27,7 @@ fn no_sick_master_delays_the_hand_overs() {
 /// A holder may lack its key on a healthy master, so that a waiter needs the sick one's vote to see
 /// the hold. That is rare, so the mean that `Latency` checks would hide it.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn no_hand_over_waits_for_a_retransmission() {
     for seed in 0..8 {
         for master in 0..3 {
@@ -50,7 +50,7 @@ fn no_hand_over_waits_for_a_retransmission() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_sick_master_stands_in_for_one_that_dies() {
     const DEATH: Millis = 6_000;
 
@@ -71,7 +71,7 @@ fn a_sick_master_stands_in_for_one_that_dies() {
 /// Only the first client sees late replies, so only it joins a second queue, where it is always first.
 /// The others are slow to wake, as on a saturated host.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_waiter_that_doubts_a_recovered_home_does_not_overtake_slow_rivals() {
     const HOLD: Millis = 600;
     const RECOVERED: Millis = 6_500;

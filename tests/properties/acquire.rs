@@ -304,6 +304,7 @@ proptest! {
 
 /// The generated events reach every outcome, so no check above holds vacuously.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_outcome_is_reached() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;

@@ -178,6 +178,7 @@ proptest! {
 
 /// The events above reach every outcome, and the recreation of keys.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_outcome_is_reached() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;

@@ -363,6 +363,7 @@ proptest! {
 
 /// The generated events reach all five outcomes in both rounds, and a durability above zero.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_outcome_of_a_fenced_attempt_is_reached() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;

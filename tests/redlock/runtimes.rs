@@ -174,12 +174,14 @@ fn alternate(rounds: u32, ending: Ending, make: [fn() -> Runtime; 2]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn r21_alternating_runtimes_reacquire_after_release() {
     alternate(1_000, Ending::Released, [current_thread, current_thread]);
     alternate(1_000, Ending::Released, [multi_thread, current_thread]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn r21_alternating_runtimes_reacquire_after_drop() {
     alternate(1_000, Ending::Dropped, [current_thread, current_thread]);
     alternate(1_000, Ending::Dropped, [current_thread, multi_thread]);

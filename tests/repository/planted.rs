@@ -120,7 +120,7 @@ fn failing_tests(copy: &Path, tests: &[String]) -> Vec<String> {
     for (target, tests) in by_target {
         let mut command = cargo_in(copy);
         command.arg("test").args(target.split(' ')).arg("--");
-        command.args(&tests);
+        command.arg("--include-ignored").args(&tests);
         let output = command.output().expect("cargo can be run");
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);

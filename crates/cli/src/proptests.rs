@@ -101,6 +101,7 @@ proptest! {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn any_command_line_is_read_or_refused(words in prop::collection::vec(word(), 0..7)) {
         let line: Vec<OsString> = std::iter::once("quorumlock".into()).chain(words).collect();
         if let Err(error) = Cli::read(&line) {

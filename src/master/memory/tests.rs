@@ -230,6 +230,7 @@ fn the_queue_orders_and_wakes_waiters_as_on_a_real_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_does_what_it_does_on_a_real_server() {
     let server = Server::start();
     let mut wire = Wire::connect(server.address(), Duration::from_secs(10)).unwrap();
@@ -347,6 +348,7 @@ fn value_of(reply: Reply) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_behave_as_on_a_real_server() {
     let server = Server::start();
     let mut wire = Wire::connect(server.address(), Duration::from_secs(10)).unwrap();

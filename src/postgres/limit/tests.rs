@@ -130,6 +130,7 @@ async fn a_moving_queue_keeps_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_loan_leaves_a_steady_queue_in_order() {
     for (allowed, workers, hold_ms) in [(20, 48, 1_500), (100, 240, 1_500), (20, 48, 5_000)] {
         let load = burst(workers, 1, hold_ms).repeated(40);
@@ -177,6 +178,7 @@ async fn a_guess_does_not_delay_the_end_of_a_long_standstill() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn nested_requests_finish_within_the_servers_connections() {
     for (load, standstills) in [
         (burst(80, 2, 5).hidden(), 1),

@@ -166,6 +166,7 @@ async fn cycles(redlock: Redlock, resource: String, least: Duration, progress: A
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn case_18_disconnecting_each_master_in_turn_leaves_no_orphan_key() {
     let fleet = Fleet::start(3);
     let relays = relays(&fleet);

@@ -22,6 +22,7 @@ fn without_user_timeout(url: String) -> ConnectionInfo {
 /// Requests queued for a hung master are withdrawn when their hold ends, and not sent when it
 /// resumes.
 #[tokio::test]
+#[ignore = "slow"]
 async fn case_21_what_a_hung_master_never_took_is_withdrawn() {
     let fleet = Fleet::start(3);
     // Restart markers would add SETs and scripts to the counts.

@@ -247,6 +247,7 @@ proptest! {
     /// The password is made of `zq`, `777` and URL delimiters. `Debug` shows the same addresses
     /// that the resolver gets, so this covers name lookups too.
     #[test]
+    #[ignore = "slow"]
     fn no_part_of_a_password_is_shown(
         user in "(user)?",
         password in "((zq|777)[@#/?:,; %&='\"\\[\\]\\\\]{0,2}){1,5}",

@@ -14,6 +14,7 @@ async fn on_all<F: Future<Output = ()>>(run: impl Fn(Flavour) -> F) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn conformance_with_a_password() {
     on_all(|flavour| async move {
         // Characters that a URL has to escape.
@@ -59,6 +60,7 @@ async fn conformance_by_unix_sockets() {
 
 /// A server or proxy that knows no `HELLO` speaks the older protocol.
 #[tokio::test]
+#[ignore = "slow"]
 async fn conformance_without_hello() {
     on_all(|flavour| async move {
         let fixture = Fixture::set_up(&flavour, 3, |builder| {

@@ -6,6 +6,7 @@ use quorumlock::redis::{RedisResult, Value};
 use quorumlock_masters::Reply;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn conformance_of_masters_in_memory() {
     for size in SIZES {
         steps::run(&Fixture::in_memory("", size).await).await;

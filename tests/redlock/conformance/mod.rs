@@ -94,6 +94,7 @@ async fn conformance_of_valkey_9() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn conformance_of_scripted_masters_with_scripts() {
     on_imitations(Imitation::Redis7).await;
 }

@@ -33,6 +33,7 @@ fn fixture(flavour: &Flavour, size: usize, permissions: &[&str]) -> Fixture {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn conformance_with_the_least_rights() {
     for flavour in flavours() {
         let permissions = [&MINIMAL[..], &FENCING].concat();

@@ -147,6 +147,7 @@ fn case_27_fifty_waiters_of_one_process_try_as_often_as_one() {
 /// Fifty handles load a master with less than fifty commands a second, apart from renewing their
 /// places in the queue every 0.9 s.
 #[test]
+#[ignore = "slow"]
 fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
     block_on(async {
         const SECONDS: u64 = 8;

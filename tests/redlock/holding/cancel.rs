@@ -65,6 +65,7 @@ async fn lane(redlock: Redlock, first: usize) -> Outcomes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn case_09_dropped_after_any_number_of_polls_under_contention() {
     let fleet = Fleet::start(3);
     let (redlock, other) = (
@@ -186,6 +187,7 @@ async fn drops(redlock: Redlock, fleet: Arc<Fleet>, lane: u64) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn case_23_a_thousand_drops_mix_up_no_answers() {
     let fleet = Arc::new(Fleet::start(3));
     let (redlock, holder) = (

@@ -105,6 +105,7 @@ async fn race_one_lock(redlock: Redlock, network: Arc<Network>, key: String, see
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn case_08_two_thousand_releases_race_extensions() {
     const BATCH: u64 = 200;
     let network = Arc::new(Network::start(3));

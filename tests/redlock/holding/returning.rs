@@ -23,6 +23,7 @@ fn was_extended_within(guard: &Guard, span: Duration) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_lock_survives_outages_of_one_master_after_another() {
     for begin_outage in [InMemory::fail, InMemory::hang] {
         let masters = paused().await;
@@ -150,6 +151,7 @@ async fn a_long_hold_outlasts_any_number_of_contenders_on_a_master() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_flapping_master_costs_at_most_a_thousand_extensions_a_second() {
     const LOCKS: usize = 3_000;
     let masters = paused().await;
@@ -172,6 +174,7 @@ async fn a_flapping_master_costs_at_most_a_thousand_extensions_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_lock_does_not_wait_for_the_cost_of_locks_that_were_released() {
     let masters = paused().await;
     let leader = masters.lock("leader").acquire().await.unwrap();

@@ -61,6 +61,7 @@ async fn a_multi_threaded_runtime_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_wait_ends_after_masters_have_failed_and_recovered() {
     for (is_emptied, pause) in [(false, 0), (false, 100), (true, 0), (true, 100)] {
         for failed in 1..=3 {

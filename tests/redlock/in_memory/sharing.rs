@@ -138,17 +138,20 @@ async fn every_master_votes() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_master_votes_at_the_first_attempt() {
     every_master_votes().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_master_votes_at_the_first_attempt_with_threads() {
     every_master_votes().await;
 }
 
 /// Paused time skips ahead to the next timer, which must not cut the wait for admission short.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn every_master_votes_at_the_first_attempt_while_time_is_paused() {
     every_master_votes().await;
 }

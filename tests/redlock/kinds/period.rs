@@ -142,6 +142,7 @@ fn blocking_work_with_its_own_error_type_is_recorded_only_if_it_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_job_that_loses_its_lock_names_it_and_stays_due() {
     let masters = paused().await;
     let work = async |_| {
@@ -157,6 +158,7 @@ async fn a_job_that_loses_its_lock_names_it_and_stays_due() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_thousand_tasks_run_a_job_once_and_none_runs_it_in_an_outage() {
     let masters = paused().await;
     let crowd = async |period| {

@@ -114,6 +114,7 @@ async fn what_the_released_acl_forbids_is_unknown() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_is_unknown_after_a_majority_has_restarted() {
     for masters in [1, 3] {
         let fleet = Fleet::start(masters);

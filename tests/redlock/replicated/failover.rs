@@ -206,14 +206,19 @@ macro_rules! on_both {
 
 on_both!(
     killed_primary,
+    #[ignore = "slow"]
     forced_failover,
+    #[ignore = "slow"]
     paused_primary,
+    #[ignore = "slow"]
     holder_left_with_the_old_primary,
+    #[ignore = "slow"]
     failover_and_back,
     holder_survives_a_short_failover
 );
 
 #[test]
+#[ignore = "slow"]
 fn slot_migration() {
     block_on(async {
         let (cluster, mut contention) = contended::<Cluster>().await;

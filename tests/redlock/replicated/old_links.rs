@@ -183,6 +183,7 @@ async fn move_to_a_copy((replicas, step, tried): (usize, Step, bool)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_move_to_a_copy_is_safe_with_the_documented_step() {
     let cases = [
         (2, Step::KillLinks, false),

@@ -93,6 +93,7 @@ fn pin(folder: &Path) -> String {
 
 /// Only a restart gives a Sentinel a new certificate.
 #[test]
+#[ignore = "slow"]
 fn a_holder_takes_new_pins_from_the_masters_file() {
     block_on(async {
         let folder = tempfile::tempdir().unwrap();

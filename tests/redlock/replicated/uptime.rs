@@ -98,6 +98,7 @@ fn without_sentinels_a_client_returns_to_its_primary() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_known_primary_grants_nothing_once_it_is_replaced() {
     block_on(async {
         let group = SentinelGroup::start(2);

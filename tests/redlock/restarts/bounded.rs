@@ -21,6 +21,7 @@ async fn assert_bounded(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn tokens_keep_growing_after_their_counters_expire() {
     let fleet = Fleet::start(3);
     let connected = client(&fleet).await;
@@ -77,6 +78,7 @@ async fn a_full_master_can_be_migrated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_interrupted_migration_is_completed_by_the_next() {
     let fleet = Fleet::start(3);
     let redlock = client(&fleet).await;

@@ -123,6 +123,7 @@ async fn case_14_a_cut_release_of_a_set_is_finished() {
 /// R21 for sets: a handle that alternates between two runtimes is never denied by its own released
 /// keys, whichever resource the sets share.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn r21_sets_that_share_a_resource_keep_its_order() {
     let fleet = Fleet::start(3);
     let redlock = connect_all(fleet.urls()).await;

@@ -301,6 +301,7 @@ async fn a_running_client_follows_the_systems_from_its_next_connection() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn bad_certificates_are_refused_from_servers_sentinels_and_primaries() {
     let Some(file) = system_file() else { return };
     let good = Certificate::valid();

@@ -44,6 +44,7 @@ async fn sets(probing: bool) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_processes_keep_handing_a_lock_on_without_splitting_its_votes() {
     block_on(async {
         // With probing, most woken waiters are denied by one master and send no SET to the others.

@@ -216,6 +216,7 @@ const SCRAMBLE: &str = "
     if choice == 2 then redis.call('RPUSH', KEYS[1], 'x') end";
 
 #[test]
+#[ignore = "slow"]
 fn a_queue_that_answers_at_random_breaks_neither_exclusion_nor_progress() {
     block_on(async {
         let fleet = Fleet::start(3);

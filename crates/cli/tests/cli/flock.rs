@@ -207,6 +207,7 @@ fn scripts_behave_as_under_flock() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prompts_and_pagers_behave_as_under_flock() {
     compare(TERMINAL_USERS, &[detached, at_terminal]);
 }

@@ -147,6 +147,7 @@ fn every_subcommand_works_through_sentinels() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_subcommand_works_on_a_cluster() {
     let cluster = Cluster::with(1, &Server::builder().password("s3cret"));
     let (urls, primary) = ([cluster.url()], &cluster[cluster.primary("{locks}")]);

@@ -94,6 +94,7 @@ fn case_40_no_second_child_before_the_first_has_ended_over_thefts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn case_40_no_second_child_before_the_first_has_ended_over_outages() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
     let watch = Stopwatch::start();

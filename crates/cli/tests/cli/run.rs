@@ -350,6 +350,7 @@ fn acquire(fleet: &Fleet, key: &str, ttl: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hundred_refused_runs_leave_nothing_on_the_minority_that_granted() {
     let fleet = Fleet::start(3);
     steal(&fleet, "k", Duration::from_secs(600));

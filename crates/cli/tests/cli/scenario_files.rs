@@ -35,6 +35,7 @@ fn exports_and_counterexamples_replay_with_the_same_fingerprint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn global_options_take_effect_or_warn() {
     let here = Path::new(".");
     let run = |options| fingerprint(here, &format!("run restart-of-all-strict {options}"));
@@ -88,6 +89,7 @@ fn bad_input_and_unmet_expectations_have_their_exit_codes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_of_a_green_scenario_finds_and_saves_a_counterexample() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();

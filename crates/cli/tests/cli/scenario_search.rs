@@ -57,6 +57,7 @@ fn unfenced_redlock_survives_only_network_faults_and_client_crashes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_restart_row_names_the_new_deployment_and_each_remedy_turns_it() {
     let found = search(UNPAUSED, 1);
     let description = row(&found, "restart")["description"].as_str().unwrap();
@@ -91,6 +92,7 @@ fn a_red_row_answers_for_the_lock_and_the_payment_and_is_saved_under_its_own_tit
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_kind_is_blamed_for_a_violation_that_does_not_need_it() {
     let found = search("payment-paused-holder", 1);
     assert_eq!(row(&found, "own")["verdict"], "broken");
@@ -131,6 +133,7 @@ fn a_short_search_also_varies_the_timing_at_random() {
 
 /// A scenario with long runs gets only a few variations of each kind.
 #[test]
+#[ignore = "slow"]
 fn the_first_variations_threaten_the_lock() {
     for (scenario, kind) in [
         (&*format!("{UNPAUSED} --set b.start=20s"), "pause"),
@@ -170,6 +173,7 @@ fn the_narrow_search_keeps_its_exit_codes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn searches_and_sweeps_say_what_they_did_not_try() {
     for (line, untried, tried) in [
         (

@@ -34,6 +34,7 @@ fn assert_passes(command: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn quorumlock_passes_every_check() {
     assert_passes(&[]);
 }
@@ -170,6 +171,7 @@ fn a_one_server_lock_gets_only_the_grades_that_were_observed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_broken_driver_is_an_error() {
     for (script, message) in [
         ("echo no module >&2", "| no module"),

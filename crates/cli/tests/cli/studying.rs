@@ -14,6 +14,7 @@ use rustix::process::Signal;
 const COMMAND: &str = "quorumlock study ";
 
 #[test]
+#[ignore = "slow"]
 fn every_command_of_the_tour_works_and_prints_what_is_quoted() {
     let folder = tempfile::tempdir().unwrap();
     let (mut commands, mut quotations, mut faults) = (0, 0, Vec::new());
@@ -78,6 +79,7 @@ fn the_answers_to_the_playgrounds_exercises_are_true() {
 
 /// With all assumptions and rules in force, a search must find no violation. Otherwise it must find one.
 #[test]
+#[ignore = "slow"]
 fn a_search_exits_with_0_only_on_the_expected_result() {
     for (line, status) in [
         ("study search --seeds 10", 0),

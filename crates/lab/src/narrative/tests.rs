@@ -172,6 +172,7 @@ fn two_holders_at_once_are_named_where_it_happens() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_event_and_every_message_belongs_to_one_step_whatever_happens() {
     for seed in 0..300 {
         let world = [World::Assumed, World::Careless, World::Fenced][seed % 3];

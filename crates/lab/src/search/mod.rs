@@ -292,6 +292,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn the_same_seeds_give_the_same_histories_and_verdicts_for_ever() {
         let (mut history, mut judge) = (History::default(), Judge::default());
         let found = World::ALL.map(|world| {

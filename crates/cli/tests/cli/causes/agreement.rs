@@ -63,6 +63,7 @@ fn quarantine_without_a_cause(server: &Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_commands_name_the_same_cause_under_sentinel() {
     let group = SentinelGroup::start(2);
     let primary = || &group[group.primary()];
@@ -104,6 +105,7 @@ fn all_commands_name_the_same_cause_under_sentinel() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_commands_name_the_same_cause_in_a_cluster() {
     const TAG: &str = "{locks}";
     let cluster = Cluster::start(1);

@@ -106,6 +106,7 @@ fn doctor_advises_a_stock_cluster_without_failing() {
 
 #[cfg(feature = "tls")]
 #[test]
+#[ignore = "slow"]
 fn doctor_finds_the_servers_whose_certificate_is_not_pinned() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);

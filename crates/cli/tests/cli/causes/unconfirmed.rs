@@ -51,6 +51,7 @@ fn assert_tells_the_truth(restarts: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_without_its_replica_is_unconfirmed() {
     assert_tells_the_truth("default");
 }

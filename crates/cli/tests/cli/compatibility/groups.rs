@@ -146,6 +146,7 @@ pub(super) fn under_released_acls(release: Release, test: impl Fn(&str, &str)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_acls_suffice_for_a_group_and_a_cluster() {
     Release::since(4).for_each(check_acls);
 }

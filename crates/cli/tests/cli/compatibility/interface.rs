@@ -263,6 +263,7 @@ fn released_variables_exit_codes_and_json_fields_are_unchanged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_json_fields_of_study_are_unchanged() {
     let gone = missing("study.txt", |binary| observe(binary, "", STUDY));
     assert!(gone.is_empty(), "{gone:#?}");

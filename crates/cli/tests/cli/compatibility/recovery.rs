@@ -70,6 +70,7 @@ fn a_clock_floor_and_a_forgotten_job_are_honoured() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repaired_periods_are_honoured() {
     Release::record("periods.jsonl", record_rolling_restart);
     for release in Release::since(5) {

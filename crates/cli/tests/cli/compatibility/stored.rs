@@ -95,6 +95,7 @@ fn check_kinds(release: Release) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_waiter_joins_a_released_queue() {
     join_queue(Release(2), QUEUE, "named", 16);
     for release in Release::since(3) {
@@ -153,6 +154,7 @@ fn record_unconfirmed() -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unconfirmed_max_ttl_yields_to_a_confirmed_one() {
     Release::record("unconfirmed.jsonl", record_unconfirmed);
     Release::since(3).for_each(check_unconfirmed);
@@ -263,6 +265,7 @@ fn check_repaired(release: Release) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scenario_files_keep_their_settings_and_verdicts() {
     let folder = |release: Release| fs::read_dir(release.fixture("scenarios")).unwrap();
     let files = Vec::from_iter(Release::with_scenarios().flat_map(folder));

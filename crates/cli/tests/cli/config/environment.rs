@@ -79,6 +79,7 @@ fn the_command_reads_the_shared_variables() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_builder_reads_the_shared_variables() {
     if let Some(command) = rerun() {
         return check_cases(command, &[]);

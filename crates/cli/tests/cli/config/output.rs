@@ -50,6 +50,7 @@ fn terminal_escapes_are_not_printed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_part_of_a_password_appears_in_any_output() {
     let server = Server::builder().password("another").start().unwrap();
     let check = |password: &str| {

@@ -48,6 +48,7 @@ fn every_shell_block_runs_and_prints_what_is_quoted() {
 /// Blocks that cannot be run must parse: `quorumlock` lines as CLI arguments, the rest in their
 /// language.
 #[test]
+#[ignore = "slow"]
 fn every_other_block_can_be_read() {
     let mut faults = Vec::new();
     for page in pages() {

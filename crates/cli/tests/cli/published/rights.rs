@@ -357,6 +357,7 @@ const SUBCOMMANDS: [(&str, &str); 8] = [
 const OTHERS: [&str; 5] = ["extend", "doctor", "study", "completions", "help"];
 
 #[test]
+#[ignore = "slow"]
 fn every_subcommand_works_with_the_published_permissions() {
     let fleet = Fleet::start(3);
     let urls: Vec<_> = fleet.iter().map(|of| user(of, "quorumlock", "")).collect();

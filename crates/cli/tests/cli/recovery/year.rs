@@ -148,6 +148,7 @@ fn under_sentinel(is_connected: bool) {
 
 /// The six deployments run side by side, since each mostly waits for quarantines.
 #[test]
+#[ignore = "slow"]
 fn a_year_of_operations_needs_no_operator() {
     std::thread::scope(|scope| {
         for is_connected in [true, false] {

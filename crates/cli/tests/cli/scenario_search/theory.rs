@@ -77,6 +77,7 @@ fn contradictions((design, harms): (&str, [Harm; 5]), masters: u8, style: &str) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_search_agrees_with_a_sample_of_the_theory() {
     let cases = THEORY.into_iter().zip([5, 3, 4, 1]).zip(STYLES);
     let wrong = cases.flat_map(|((design, masters), style)| contradictions(design, masters, style));
@@ -86,6 +87,7 @@ fn the_search_agrees_with_a_sample_of_the_theory() {
 
 /// The work must end between the keys' expiry and the end of the validity, whichever client holds.
 #[test]
+#[ignore = "slow"]
 fn with_drift_one_cut_charges_twice() {
     for design in ["drift=10%", "b.drift=-10%", "drift=2% lock=redlock"] {
         let wrong = contradictions((design, [Both, Safe, Both, Both, Both]), 5, STYLES[4]);

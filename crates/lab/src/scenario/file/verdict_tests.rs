@@ -74,6 +74,7 @@ fn faults_play_out_beyond_the_time_limit() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_run_that_a_limit_stops_has_no_verdict() {
     for (changes, reason) in [
         ("fault.1=none lock=redlock work=1h", "event limit"),
@@ -263,6 +264,7 @@ fn every_built_in_scenario_states_its_assumption() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_acquisition_is_one_step() {
     let fenced = files().map(|(name, ..)| changed(name, "fencing=on").0);
     let random = (0..60).map(|seed| ScenarioFile::from_plan(draw(World::Counters, seed)));

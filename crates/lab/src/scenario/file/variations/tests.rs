@@ -125,6 +125,7 @@ fn a_bare_quorum_is_combined_with_the_scenarios_fault_and_an_aimed_rival() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn an_extension_that_outlasts_a_delayed_restart_is_found() {
     let delayed = "antirez-4-delayed lock=redlock fault.3.for=1100ms";
     break_own_row(&format!("{delayed} max-ttl=3s extension-ttl=3s"));
@@ -141,6 +142,7 @@ fn clients_start_at_the_same_instant() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn planned_variations_add_only_faults_of_their_class() {
     use Kind::{ClockJump, Crash, Cut, DelayWrite, Failover, Pause, Restart};
     let faulty = load("payment-five-masters");
