@@ -1,4 +1,4 @@
-# Runs ./check, which has everything that can be checked on Linux, and at night builds for the other platforms.
+# Runs ./check --all, which has everything that can be checked on Linux, and at night builds for the other platforms.
 name: check
 
 on:
@@ -18,7 +18,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # One job for ./check, and at night or on request one more for each part of --long.
+  # One job for ./check --all, and at night or on request one more for each part of --long.
   plan:
     runs-on: ubuntu-24.04
     outputs:
@@ -53,7 +53,7 @@ jobs:
             target
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
       - if: matrix.part == 'standard'
-        run: ./check
+        run: ./check --all
       - if: matrix.part != 'standard'
         run: ./check --long ${{ matrix.part }}
 
