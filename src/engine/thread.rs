@@ -79,11 +79,11 @@ impl EngineHandle {
 
             // The last handle's `drop` waits for this to be dropped, so keep it until the shutdown.
             let _stopped = runtime.block_on(serve(shared, endpoints, requests));
-            // Closes the sockets without waiting for a name lookup.
+            // Closes the sockets.
             runtime.shutdown_background();
         };
 
-        let thread = crate::sys::thread::spawn("quorumlock", run);
+        let thread = crate::host::thread::spawn("quorumlock", run);
         let thread = Some(thread.map_err(failed)?.thread().id());
         let runtime = start
             .recv()

@@ -3,7 +3,7 @@
 use super::names::{Name, Names};
 use super::{Blocker, Cause, Error, ErrorKind};
 use crate::answer::{Answer, MasterAnswer};
-use crate::master::FaultKind;
+use crate::master::{Fault, FaultKind};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -118,7 +118,7 @@ impl Error {
         let mut hints = Vec::new();
         for master in self.masters() {
             if let Answer::Failed(fault) = master.answer()
-                && let Some(hint) = hint(fault.kind())
+                && let Some(hint) = hint(fault)
                 && !hints.contains(&hint)
             {
                 hints.push(hint);
@@ -222,8 +222,9 @@ fn is_local(address: &str) -> bool {
 }
 
 /// The remedy for a common fault. `docs/errors.md` covers every kind.
-fn hint(kind: FaultKind) -> Option<&'static str> {
-    Some(match kind {
+fn hint(fault: &Fault) -> Option<&'static str> {
+    Some(match fault.kind() {
+        _ if fault.is_client_limit => "raise that limit of the client, or look for a leak in it",
         FaultKind::Unreachable => "check the address, and that the server is running",
         FaultKind::Timeout => "check the server's load and the network, or raise the timeout",
         FaultKind::Auth => "check the user, password or client certificate",
@@ -244,7 +245,7 @@ fn hint(kind: FaultKind) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::master::{Fault, Keys, MasterAddress, QuarantineCause};
+    use crate::master::{Keys, MasterAddress, QuarantineCause};
 
     #[test]
     fn only_local_masters_get_the_hint_for_development() {

@@ -6,9 +6,11 @@
 use super::QuarantineCause;
 use super::net::secret::{one_line, without_secret};
 use crate::config::{explain_tls_error, without_verifier_prefix};
+use crate::host::limit;
 use crate::quorum::{ErrorClass, Vote};
-use std::fmt;
+use std::error::Error;
 use std::sync::Arc;
+use std::{fmt, io};
 
 /// The category of a [`Fault`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -187,6 +189,8 @@ pub struct Fault {
     cause: Option<QuarantineCause>,
     /// It is not admitted only because the client is still reading the markers.
     is_pending: bool,
+    /// The client is out of threads or descriptors, so the server is not to blame.
+    pub(crate) is_client_limit: bool,
     /// PostgreSQL refused the login with SQLSTATE 53300, `too_many_connections`.
     #[cfg(feature = "postgres")]
     pub(crate) is_server_full: bool,
@@ -200,6 +204,7 @@ impl Fault {
             kind,
             cause: None,
             is_pending: false,
+            is_client_limit: false,
             #[cfg(feature = "postgres")]
             is_server_full: false,
             detail: None,
@@ -251,11 +256,22 @@ impl Fault {
             },
         };
 
-        Self {
+        let limit = io_error_of(&error).and_then(limit::reached);
+        let fault = Self {
             detail: Some(Arc::from(detail)),
             source: Some(Arc::new(error)),
             ..Self::new(kind)
-        }
+        };
+        fault.at_client_limit(limit)
+    }
+
+    /// Names the `limit` that the client has [reached](limit::reached), if any.
+    pub(crate) fn at_client_limit(mut self, limit: Option<&str>) -> Self {
+        let Some(limit) = limit else {
+            return self;
+        };
+        self.is_client_limit = true;
+        self.followed_by(limit)
     }
 
     /// Redacts `secret`, which a server may have echoed in full or truncated.
@@ -447,10 +463,16 @@ impl fmt::Debug for Fault {
     }
 }
 
-impl std::error::Error for Fault {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+impl Error for Fault {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
         self.source.as_deref().map(|error| error as _)
     }
+}
+
+/// The operating system's error, which redis-rs keeps in an `Arc`.
+fn io_error_of(error: &redis::RedisError) -> Option<&io::Error> {
+    let shared: &Arc<dyn Error + Send + Sync> = error.source()?.downcast_ref()?;
+    shared.downcast_ref()
 }
 
 fn explain_wrong_place(answer: &str) -> &'static str {

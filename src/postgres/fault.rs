@@ -2,6 +2,7 @@
 
 use crate::ErrorKind;
 use crate::config::without_verifier_prefix;
+use crate::host::limit;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::ErrorClass;
 use futures_util::FutureExt;
@@ -115,7 +116,7 @@ pub(super) fn from_limited_statement(error: tokio_postgres::Error) -> Fault {
 }
 
 pub(super) fn from_io(error: io::Error) -> Fault {
-    Fault::with_detail(io_kind(&error), error.to_string())
+    Fault::with_detail(io_kind(&error), error.to_string()).at_client_limit(limit::reached(&error))
 }
 
 /// One line with the SQLSTATE and message, or the chain of causes; `Display` omits both.

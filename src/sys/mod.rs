@@ -1,4 +1,4 @@
-//! What the client needs from the operating system: a clock, randomness and threads.
+//! What the client needs from the operating system: a clock, randomness and the process ID.
 
 pub(crate) mod clock;
 #[cfg(feature = "postgres")]
@@ -9,7 +9,6 @@ pub(crate) mod random;
 pub(crate) mod runtime_time;
 #[cfg(test)]
 pub(crate) mod simulated;
-pub(crate) mod thread;
 
 #[cfg(feature = "postgres")]
 pub(crate) use own_thread::OwnThread;

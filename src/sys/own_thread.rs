@@ -1,6 +1,4 @@
 //! A background thread with its own runtime, which the application cannot stall.
-//!
-//! Shutdown does not wait for blocking tasks such as DNS lookups.
 
 use crate::error::Error;
 use tokio::runtime::{self, Handle};
@@ -28,9 +26,10 @@ impl OwnThread {
         let serve = move || {
             // Nothing is ever sent: it ends when the other side is dropped.
             runtime.block_on(ended).unwrap_or(());
+            // A custom TLS connector may have started blocking tasks.
             runtime.shutdown_background();
         };
-        super::thread::spawn(name, serve).map_err(failed)?;
+        crate::host::thread::spawn(name, serve).map_err(failed)?;
         Ok(Self {
             runtime: handle,
             _stop: end,

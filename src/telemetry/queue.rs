@@ -9,7 +9,7 @@
 //!    is opened once the queue is half full.
 
 use super::event::{Event, Level};
-use crate::sys::thread;
+use crate::host::thread;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -55,7 +55,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     events: Vec<Event>,
-    /// Spawning the thread has been attempted.
+    /// The thread has been started. Until then, each event tries again.
     spawned: bool,
     /// The thread waits for a first event.
     asleep: bool,
@@ -85,11 +85,8 @@ impl Queue {
             return;
         }
         let mut state = self.0.lock();
-        if !state.spawned {
-            state.spawned = true;
-            state.ended = !spawn_thread(&self.0);
-        }
-        if state.ended || (state.events.len() >= CAPACITY && !closes_span(&event)) {
+        state.spawned = state.spawned || spawn_thread(&self.0);
+        if !state.spawned || (state.events.len() >= CAPACITY && !closes_span(&event)) {
             self.0.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }

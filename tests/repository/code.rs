@@ -4,9 +4,10 @@ use crate::files::{File, is_dependencies, read, report, section_keys, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The modules of `src/` and their layers. A file may use its own module and lower layers.
-const MODULES: [(&str, u8); 14] = [
+const MODULES: [(&str, u8); 15] = [
     ("quorum", 0),
     ("config", 1),
+    ("host", 1),
     ("master", 2),
     ("answer", 3),
     ("error", 4),

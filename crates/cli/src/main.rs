@@ -27,6 +27,7 @@ mod session;
 mod settings;
 mod signals;
 mod study;
+mod thread;
 mod unmarked;
 mod usage;
 mod waiting;

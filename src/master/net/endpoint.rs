@@ -5,10 +5,11 @@
 use super::secret::one_line;
 #[cfg(feature = "tls")]
 use super::tls::TlsSettings;
-use super::transport::Connection;
+use super::transport::{Connection, Resolver};
 use crate::config::credentials::{CredentialsCache, Provider};
 use crate::config::group::Node;
 use crate::config::{Credentials, url};
+use crate::host::blocking;
 #[cfg(feature = "testing")]
 use crate::master::memory;
 #[cfg(feature = "testing")]
@@ -252,13 +253,14 @@ impl Endpoint {
             }
             Self::Server(server) => {
                 let client = Client::open(server.info.clone())?;
+                let config = config.clone().set_dns_resolver(Resolver);
                 if matches!(server.info.addr(), ConnectionAddr::TcpTls { .. }) {
                     #[cfg(feature = "tls")]
                     server.tls.refresh_redis_roots(timeout).await?;
-                    dial_off_thread(client, config.clone()).await
+                    dial_off_thread(client, config).await
                 } else {
                     client
-                        .get_multiplexed_async_connection_with_config(config)
+                        .get_multiplexed_async_connection_with_config(&config)
                         .await
                 }
             }
@@ -374,7 +376,7 @@ fn sentinel_login_hint(password: Option<&str>) -> &'static str {
     }
 }
 
-/// Lets redis-rs connect over TLS, on the blocking pool. It may read the system's certificate store, so
+/// Lets redis-rs connect over TLS, on another thread. It may read the system's certificate store, so
 /// retrying a dead master would otherwise keep stalling the thread that serves the live ones.
 async fn dial_off_thread(
     client: Client,
@@ -382,16 +384,22 @@ async fn dial_off_thread(
 ) -> RedisResult<MultiplexedConnection> {
     // The caller has a timeout. A timer here would panic if the runtime shut down meanwhile.
     let config = config.set_connection_timeout(None);
+    let address = client.get_connection_info().addr().to_string();
     let (mut sender, receiver) = tokio::sync::oneshot::channel();
     let dial = async move {
         tokio::select! {
+            biased;
             () = sender.closed() => {}
             opened = client.get_multiplexed_async_connection_with_config(&config) => {
                 drop(sender.send(opened));
             }
         }
     };
-    tokio::task::spawn_blocking(|| tokio::runtime::Handle::current().block_on(dial));
+    blocking::start(&address, || {
+        tokio::runtime::Handle::current().block_on(dial)
+    })
+    .await?;
+
     let panicked = "the TLS setup failed; is a crypto provider installed for rustls?";
     receiver
         .await

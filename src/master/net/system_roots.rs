@@ -6,6 +6,8 @@
 //! 2. No lock is process-wide, so a forked child inherits none.
 
 use crate::config::explain_tls_error;
+use crate::host::{blocking, limit};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustls::RootCertStore;
 use rustls_native_certs::{CertificateResult, ErrorKind, load_certs_from_paths};
 use std::collections::BTreeSet;
@@ -18,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{env, fs, io};
 use tokio::sync::Mutex;
-use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// A connect may need several handshakes in a row, as for Sentinels or a server without RESP3. A read
@@ -90,7 +92,7 @@ impl SystemRoots {
             clear_redis_cache();
             SEEN.store(hash, Ordering::Release);
         };
-        Ok(spawn_blocking(clear).await?)
+        blocking::run("authorities of redis-rs", clear).await
     }
 }
 
@@ -169,11 +171,11 @@ impl Snapshot {
 }
 
 async fn first_finished_read() -> io::Result<Authorities> {
-    let mut reads = JoinSet::new();
+    let mut reads = FuturesUnordered::new();
     let mut patience = READ_PATIENCE;
     loop {
-        reads.spawn_blocking(Authorities::read);
-        if let Ok(Some(read)) = timeout(patience, reads.join_next()).await {
+        reads.push(blocking::run("system authorities", Authorities::read));
+        if let Ok(Some(read)) = timeout(patience, reads.next()).await {
             return read?;
         }
         patience = patience.saturating_mul(2);
@@ -216,14 +218,7 @@ fn describe(skipped: &BTreeSet<PathBuf>) -> Option<String> {
 
 /// Whether the process or the host is out of descriptors or memory.
 fn is_exhaustion(error: &io::Error) -> bool {
-    #[cfg(unix)]
-    {
-        use rustix::io::Errno;
-        if let Some(Errno::MFILE | Errno::NFILE) = Errno::from_io_error(error) {
-            return true;
-        }
-    }
-    error.kind() == io::ErrorKind::OutOfMemory
+    limit::reached(error).is_some() || error.kind() == io::ErrorKind::OutOfMemory
 }
 
 fn is_invalid(file: &Path) -> bool {

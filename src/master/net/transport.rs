@@ -1,6 +1,8 @@
 //! A connection to a master, and the sockets that are opened without redis-rs.
 
+use crate::host::blocking::resolve;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
+use redis::io::AsyncDNSResolver;
 use redis::io::tcp::socket2::SockRef;
 use redis::{Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisFuture, Value};
 use std::io;
@@ -8,7 +10,7 @@ use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
 /// A connection to a master. Dropping the last clone closes the socket, even with replies pending.
@@ -84,6 +86,19 @@ impl ConnectionLike for Connection {
     }
 }
 
+/// Replaces redis-rs's lookups, which panic if no thread can be started.
+pub(super) struct Resolver;
+
+impl AsyncDNSResolver for Resolver {
+    fn resolve<'a, 'b: 'a>(
+        &'a self,
+        host: &'b str,
+        port: u16,
+    ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
+        Box::pin(async move { Ok(Box::new(resolve(host, port).await?.into_iter()) as Box<_>) })
+    }
+}
+
 /// What a TCP port expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
@@ -128,7 +143,7 @@ pub(super) async fn connect_with<'a, T, F: Future<Output = io::Result<T>>>(
     let handshake = &handshake;
     let attempt =
         |address| Box::pin(async move { handshake(open_socket(info, address).await?, host).await });
-    let attempts = Vec::from_iter(lookup_host((&**host, *port)).await?.map(attempt));
+    let attempts = Vec::from_iter(resolve(host, *port).await?.into_iter().map(attempt));
     if attempts.is_empty() {
         return Err(io::Error::other("the host has no address"));
     }

@@ -6,6 +6,7 @@ use super::transport::{Handshake, Target, first_success};
 use super::worker::Worker;
 use crate::config::Credentials;
 use crate::config::credentials::CredentialsCache;
+use crate::host::blocking;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{
     bad_setting, describe, from_io, from_postgres, one_line, pooled, with_timeout,
@@ -149,7 +150,7 @@ impl Connector {
     ) -> Result<Session, Fault> {
         let began = clock::now();
         let open = async {
-            let config = self.config_for(&target, login, nonce).await;
+            let config = self.config_for(&target, login, nonce).await?;
             Ok((target.open(&config).await?, config))
         };
         let (socket, config) = with_timeout(self.timeout(), open).await?;
@@ -161,7 +162,12 @@ impl Connector {
         Ok(Session::new(client, connection, duplicate, target))
     }
 
-    async fn config_for(&self, target: &Target, login: &Credentials, nonce: &str) -> Config {
+    async fn config_for(
+        &self,
+        target: &Target,
+        login: &Credentials,
+        nonce: &str,
+    ) -> Result<Config, Fault> {
         let mut config = self.config.clone();
         let options = self.config.get_options().unwrap_or_default();
         config.options(format!("{options} -c quorumlock.session={nonce} {STARTUP_OPTIONS}").trim());
@@ -171,16 +177,19 @@ impl Connector {
         if let (Some(user), Some(password)) = (&login.username, &login.password) {
             config.user(user).password(password);
         } else if config.get_password().is_none()
-            && let Some(password) = self.stored_password(target).await
+            && let Some(password) = self.stored_password(target).await?
         {
             config.password(password);
         }
-        config
+        Ok(config)
     }
 
     /// Reads the password file anew for each connection, so that passwords can rotate.
-    async fn stored_password(&self, target: &Target) -> Option<String> {
-        let path = self.passfile.clone()?;
+    async fn stored_password(&self, target: &Target) -> Result<Option<String>, Fault> {
+        let Some(path) = self.passfile.clone() else {
+            return Ok(None);
+        };
+
         let (config, target) = (self.config.clone(), target.clone());
         let is_tcp = target.is_tcp();
         let find = move || {
@@ -193,7 +202,7 @@ impl Connector {
             entry[0] = "localhost".to_owned();
             found.or_else(|| (!is_tcp).then(|| password_from_file(&path, &entry))?)
         };
-        tokio::task::spawn_blocking(find).await.ok()?
+        blocking::run("password file", find).await.map_err(from_io)
     }
 
     async fn prepare(&self, session: &mut Session, nonce: &str) -> Result<(), Fault> {

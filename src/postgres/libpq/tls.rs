@@ -6,7 +6,9 @@ use super::transport::{Connection, Handshake, Pending, Socket};
 use crate::config::features::crypto_provider;
 use crate::config::read_file;
 use crate::config::verifier::{ChainCheck, certificates, client_config};
+use crate::host::blocking;
 use crate::master::{Fault, FaultKind};
+use crate::postgres::fault::from_io;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -76,8 +78,8 @@ struct Reloading(Arc<(TlsSettings, Pem)>);
 impl Reloading {
     async fn load(&self) -> Result<MakeRustlsConnect, Fault> {
         let inputs = Arc::clone(&self.0);
-        let loaded = tokio::task::spawn_blocking(move || connector(&inputs.0, inputs.1.clone()));
-        match loaded.await.unwrap_or_else(|error| Err(error.to_string())) {
+        let load = move || connector(&inputs.0, inputs.1.clone());
+        match blocking::run("TLS files", load).await.map_err(from_io)? {
             Ok((connector, _)) => Ok(connector),
             Err(cause) => Err(Fault::with_detail(FaultKind::Untrusted, cause)),
         }

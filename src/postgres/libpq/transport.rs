@@ -4,6 +4,7 @@
 //! The descriptor is needed for [`Guard::socket`](crate::postgres::Guard::socket), and the local address for
 //! detecting proxies.
 
+use crate::host::blocking::resolve;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, from_postgres};
 use futures_util::future::BoxFuture;
@@ -14,7 +15,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_postgres::config::Host;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
@@ -109,9 +110,9 @@ impl Target {
     pub(crate) async fn open(&self, config: &Config) -> Result<Socket, Fault> {
         Ok(Socket(match &self.host {
             Host::Tcp(host) => {
-                let addresses = lookup_host((&**host, self.port)).await.map_err(from_io)?;
+                let addresses = resolve(host, self.port).await.map_err(from_io)?;
                 let connect = |to| async move { TcpStream::connect(to).await.map_err(from_io) };
-                let stream = first_success(addresses.map(connect).collect()).await?;
+                let stream = first_success(addresses.into_iter().map(connect).collect()).await?;
                 set_options(&stream, config).map_err(from_io)?;
                 Either::Left(stream)
             }

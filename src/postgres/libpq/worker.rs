@@ -1,11 +1,12 @@
 //! Computes handshakes away from the thread that sends heartbeats.
 //!
 //! SCRAM hashes the password thousands of times in a single poll. So each poll of a handshake runs on
-//! a blocking thread, while its socket stays with the runtime. Polls run one at a time and the oldest
+//! another thread, while its socket stays with the runtime. Polls run one at a time and the oldest
 //! handshake goes first, so that a burst yields its first connection early. Waits for the server overlap.
 
+use crate::host::blocking;
 use crate::master::{Fault, FaultKind};
-use crate::postgres::fault::with_timeout;
+use crate::postgres::fault::{from_io, with_timeout};
 use crate::postgres::locked;
 use crate::sys::clock;
 use futures_util::FutureExt;
@@ -16,7 +17,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
-type Job = Box<dyn FnOnce() + Send>;
+/// Called with a fault if no thread could be started for it.
+type Job = Box<dyn FnOnce(Result<(), Fault>) + Send>;
 
 #[derive(Default)]
 pub(crate) struct Worker(Arc<Mutex<Queue>>);
@@ -43,13 +45,14 @@ impl Worker {
         loop {
             let (sender, polled) = oneshot::channel();
             let waker = Waker::from(Arc::clone(&ready));
-            self.submit(ticket, move || {
+            self.submit(ticket, move |started| {
                 if !sender.is_closed() {
-                    let poll = handshake.poll_unpin(&mut Context::from_waker(&waker));
-                    drop(sender.send((poll, handshake)));
+                    let mut context = Context::from_waker(&waker);
+                    let poll = |()| (handshake.poll_unpin(&mut context), handshake);
+                    drop(sender.send(started.map(poll)));
                 }
             });
-            handshake = match polled.await.map_err(|_| lost())? {
+            handshake = match polled.await.map_err(|_| lost())?? {
                 (Poll::Ready(result), _) => return result.map_err(|_| lost())?,
                 (Poll::Pending, handshake) => handshake,
             };
@@ -59,15 +62,26 @@ impl Worker {
         }
     }
 
-    fn submit(&self, ticket: u64, job: impl FnOnce() + Send + 'static) {
+    fn submit(&self, ticket: u64, job: impl FnOnce(Result<(), Fault>) + Send + 'static) {
         let mut queue = locked(&self.0);
         queue.jobs.insert(ticket, Box::new(job));
-        if !queue.is_running {
-            let shared = Arc::clone(&self.0);
-            let jobs = std::iter::from_fn(move || locked(&shared).pop());
-            tokio::task::spawn_blocking(|| jobs.for_each(|job| job()));
-            queue.is_running = true;
+        if !std::mem::replace(&mut queue.is_running, true) {
+            // A task of its own, because the other handshakes depend on it if this one is dropped.
+            tokio::spawn(run_jobs(Arc::clone(&self.0)));
         }
+    }
+}
+
+/// Empties the queue on another thread, or else fails its jobs.
+async fn run_jobs(queue: Arc<Mutex<Queue>>) {
+    let drain = move |started: Result<(), Fault>| {
+        let jobs = std::iter::from_fn(|| locked(&queue).pop());
+        jobs.for_each(|job| job(started.clone()));
+    };
+
+    let on_thread = drain.clone();
+    if let Err(error) = blocking::start("handshakes", move || on_thread(Ok(()))).await {
+        drain(Err(from_io(error)));
     }
 }
 

@@ -3,7 +3,7 @@
 //! Writes only scratch keys, which expire if the process is killed before deleting them. In a
 //! replicated group, the library also writes the key that it confirms reads with.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -24,6 +24,7 @@ use crate::direct::{
 };
 use crate::failure::Failure;
 use crate::settings::{DEFAULT_MAX_TTL, Settings};
+use crate::thread;
 
 /// Minimum reply timeout.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -183,17 +184,7 @@ async fn resolve(entry: &Entry) -> Location {
             };
         }
     };
-    let found = tokio::time::timeout(
-        REPLY_TIMEOUT,
-        tokio::net::lookup_host((host.as_str(), port)),
-    )
-    .await;
-    let found = found.ok().and_then(Result::ok);
-    let mut hosts: Vec<IpAddr> = found
-        .into_iter()
-        .flatten()
-        .map(|address| address.ip())
-        .collect();
+    let mut hosts = look_up(host).await.unwrap_or_default();
     hosts.sort_unstable();
     hosts.dedup();
     Location {
@@ -202,6 +193,18 @@ async fn resolve(entry: &Entry) -> Location {
         tls,
         socket: false,
     }
+}
+
+/// Returns `None` if the lookup fails, takes too long, or gets no thread.
+async fn look_up(host: &str) -> Option<Vec<IpAddr>> {
+    if let Ok(ip) = host.parse() {
+        return Some(vec![ip]);
+    }
+
+    let name = (host.to_owned(), 0);
+    let lookup = thread::run(move || name.to_socket_addrs()).ok()?;
+    let found = tokio::time::timeout(REPLY_TIMEOUT, lookup).await.ok()?;
+    Some(found.ok()?.ok()?.map(|address| address.ip()).collect())
 }
 
 async fn examine(

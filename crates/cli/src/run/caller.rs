@@ -4,29 +4,30 @@
 //! read, because the input belongs to COMMAND.
 
 use std::future::pending;
-use std::io::stdin;
+use std::io::{self, stdin};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, getppid};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::sync::oneshot::Receiver;
 
 use crate::process::stat_field;
+use crate::thread;
 
 /// The calling process; both fields are `None` without `--until-eof`.
 #[derive(Debug)]
 pub(super) struct Caller {
     /// The thread that polls standard input.
-    input: Option<JoinHandle<bool>>,
+    input: Option<Receiver<bool>>,
     parent: Option<Pid>,
 }
 
 impl Caller {
-    pub(super) fn watch(wanted: bool) -> Self {
-        Caller {
-            input: wanted.then(|| spawn_blocking(hangs_up)),
+    pub(super) fn watch(wanted: bool) -> io::Result<Self> {
+        Ok(Caller {
+            input: wanted.then(|| thread::run(hangs_up)).transpose()?,
             parent: getppid().filter(|_| wanted),
-        }
+        })
     }
 
     /// Whether it has died, which closes COMMAND's input just as finishing its work would.

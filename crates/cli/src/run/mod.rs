@@ -206,7 +206,8 @@ async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure>
         .map_err(|error| Failure::system("cannot install signal handlers", &error))?;
     let waiting = Waiting::begin(plan.args.wait);
     let waiting = waiting.for_lock(settings, &plan.args.resource, plan.args.sharing.permits);
-    let mut caller = Caller::watch(plan.args.until_eof);
+    let mut caller = Caller::watch(plan.args.until_eof)
+        .map_err(|error| Failure::system("cannot start a thread", &error))?;
     let locks = tokio::select! {
         connected = locks::connect(settings, &waiting, plan.args.fenced) => connected?,
         why = cancelled(&mut signals, &mut caller, &waiting) => return Err(why),

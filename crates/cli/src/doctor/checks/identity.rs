@@ -47,6 +47,9 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
             FaultKind::Unreachable if error.text.contains("the system's authorities") => {
                 "Repair that file, or trust the certificate's authority with --tls-ca."
             }
+            FaultKind::Unreachable if error.text.contains("this client") => {
+                "Raise that limit on this host, and run doctor again. The server may be healthy."
+            }
             FaultKind::NoPrimary => {
                 "Start the Sentinels or cluster nodes that the URL lists, or check the network path to them."
             }

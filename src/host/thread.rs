@@ -6,7 +6,7 @@
 use std::io;
 use std::thread::{Builder, JoinHandle};
 
-/// Starts a thread with signals blocked. Threads that it starts, such as Tokio's, inherit that.
+/// Starts a thread with signals blocked.
 ///
 /// Linux truncates the name to 15 bytes.
 pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
