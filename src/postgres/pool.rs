@@ -17,7 +17,6 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Fault, FaultKind, Keys};
 use crate::quorum::Moment;
-use crate::sys::random::Tokens;
 use crate::sys::{OwnThread, clock, process};
 use crate::telemetry::{MasterHealth, Telemetry};
 use futures_util::FutureExt;
@@ -55,7 +54,6 @@ pub(super) struct FirstTry {
 pub(super) struct Pool {
     pub(super) address: Arc<str>,
     pub(super) prefix: Vec<u8>,
-    pub(super) tokens: Tokens,
     /// The requests that wait for a lock. Only the head waits on the server, and publishes its answers.
     pub(super) queues: WaitQueues<LockId, (Moment, Answer)>,
     /// The first tries at a lock, with the latest answer and when it was true.
@@ -101,7 +99,6 @@ impl Pool {
             telemetry,
             address,
             prefix,
-            tokens: Tokens::default(),
             queues: WaitQueues::default(),
             first_tries: WaitQueues::default(),
             lookups: WaitQueues::default(),

@@ -10,7 +10,7 @@ use crate::engine::shared::{
 use crate::error::{Error, ErrorKind};
 use crate::quorum::wait::waiter::Refused;
 use crate::quorum::{AcquireOutcome, Members, Tally, Vote};
-use crate::sys::lock;
+use crate::sys::{lock, random};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -21,7 +21,7 @@ impl Core {
     /// # Cancel safety
     /// Dropping the future rolls the attempt back.
     pub(crate) async fn attempt(&self, request: &AcquireRequest) -> Result<AttemptResult, Error> {
-        let claim = Claim::of(request, self.tokens.draw());
+        let claim = Claim::of(request, random::token());
         let mut rollback = RollbackOnDrop {
             core: self,
             claim: Some(Arc::clone(&claim)),

@@ -5,6 +5,7 @@
 use crate::engine::shared::{Claim, Core, Request};
 use crate::master::{Key, Keys, Listed, NotifyMode};
 use crate::quorum::{Kind, Moment};
+use crate::sys::random;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ pub(crate) struct WriterMark<'a> {
 impl<'a> WriterMark<'a> {
     pub(crate) fn new(core: &'a Core, key: Key) -> Self {
         let keys = Keys::One(key);
-        let token = core.tokens.draw();
+        let token = random::token();
         Self {
             core,
             claim: Claim::new(Kind::Shared, &Listed::WaitingWriter, keys, token, TTL_MS),

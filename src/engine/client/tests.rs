@@ -99,7 +99,7 @@ impl Fixture {
         deadline: Option<Moment>,
     ) -> (Arc<Claim>, Receiver<AttemptResult>) {
         let keys = Keys::One(Key::from(name.as_bytes()));
-        let token = self.core.tokens.draw();
+        let token = crate::sys::random::token();
         let request = AcquireRequest {
             resources: keys.clone(),
             keys,

@@ -8,7 +8,7 @@ use crate::master::{Key, Keys};
 use crate::quorum::{
     BadInput, Fence, Lease, Members, RestartPolicy, Verdict, check_key, sort_keys,
 };
-use crate::sys::random::Tokens;
+use crate::sys::random;
 use crate::sys::{clock, lock};
 use crate::telemetry::Telemetry;
 use std::fmt;
@@ -36,6 +36,7 @@ pub(crate) struct Core {
     pub(crate) tries: WaitQueues,
     pub(crate) advisory: Arc<Advisory>,
     /// Names this handle in the queues on the masters, which only its first waiter per key joins.
+    /// Copies of a snapshot share it, which affects only the order of their attempts.
     pub(crate) queue_id: String,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) attempts: Mutex<Attempts>,
@@ -43,7 +44,6 @@ pub(crate) struct Core {
     pub(in crate::engine) verdicts: Mutex<Vec<Verdict>>,
     #[cfg(feature = "testing")]
     pub(crate) held_locks: super::held_locks::HeldLocks,
-    pub(in crate::engine) tokens: Tokens,
     pub(in crate::engine) requests: UnboundedSender<Message>,
     /// The process that built the handle. A forked child has no engine thread (R30).
     process: u32,
@@ -68,14 +68,13 @@ impl Core {
             queue: WaitQueues::default(),
             tries: WaitQueues::default(),
             // 16 random hex digits. The queue's script relies on all IDs having this length.
-            queue_id: Tokens::default().draw().as_str()[16..].to_owned(),
+            queue_id: random::token().as_str()[16..].to_owned(),
             telemetry: Telemetry::new(addresses.iter().cloned()),
             attempts: Mutex::default(),
             verdicts: Mutex::new(vec![verdict; addresses.len()]),
             addresses,
             #[cfg(feature = "testing")]
             held_locks: Default::default(),
-            tokens: Tokens::default(),
             requests,
             process: crate::sys::process::id(),
             closed: AtomicBool::new(false),

@@ -7,6 +7,7 @@ use crate::engine::client::{Command, Replay};
 use crate::master::commands::{entry, parse};
 use crate::master::{Key, Keys, ask, channel, spread};
 use crate::quorum::{Fence, Moment};
+use crate::sys::random;
 use std::sync::Arc;
 
 /// Deletes `key` regardless of its holder.
@@ -26,7 +27,7 @@ pub(super) async fn force_release(engine: &Engine, key: &Key) -> Vec<MasterAnswe
     }
     if answers.iter().any(|master| master.answer().is_granted()) {
         // Waiters wake when a quorum publishes the same token.
-        let token = core.tokens.draw();
+        let token = random::token();
         let publish =
             |_| Command::one(ask(&[b"PUBLISH", &channel(key), token.as_str().as_bytes()]));
         engine.capacity(Moment::MAX).await;

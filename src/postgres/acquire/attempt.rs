@@ -14,7 +14,7 @@ use crate::postgres::pool::Pool;
 use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
 use crate::postgres::state::LockState;
 use crate::quorum::{Drift, Fence, Hold, Lease, Moment};
-use crate::sys::clock;
+use crate::sys::{clock, random};
 use crate::telemetry::HoldTrace;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -339,7 +339,7 @@ impl Acquisition<'_> {
             id: self.key.id,
             shared: request.shared,
             resource: request.key.resource(),
-            token: self.pool.tokens.draw(),
+            token: random::token(),
             fence,
             lease,
             hold: Hold::begin(lease, lease.valid_until(sent), true, request.max_hold, now).into(),
