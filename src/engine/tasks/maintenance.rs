@@ -12,7 +12,8 @@ use crate::master::commands::period::as_witness;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, ask};
 use crate::quorum::{
-    MAX_CLOCK_LEAD, Marker, MarkerState, Members, Moment, Order, RestartPolicy, ServerTime, Write,
+    MAX_CLOCK_LEAD, Marker, MarkerEditor, MarkerState, Members, Moment, Order, RestartPolicy,
+    ServerTime, Write,
 };
 use crate::sys::clock;
 use futures_util::future::join_all;
@@ -26,10 +27,9 @@ pub(super) struct Maintenance {
 }
 
 impl Maintenance {
-    /// The state of a new client under `policy` that has read every marker.
-    async fn survey(&self, policy: RestartPolicy) -> State {
+    /// The state of a new client with this `editor` and `policy` that has read every marker.
+    async fn survey(&self, editor: MarkerEditor, policy: RestartPolicy) -> State {
         let masters = 0..self.engine.quorum_config.masters;
-        let editor = self.engine.core.settings.markers;
         let read = async |master| match self.admission.read_marker(master, true).await {
             Ok(snapshot) => Ok(self.admission.with_cause(master, snapshot).await),
             Err(fault) => Err(explain_timeout(&self.engine, master, fault)),
@@ -52,7 +52,12 @@ impl Maintenance {
 
     /// Runs the admission under `policy`, writing only to copies of the markers.
     pub(crate) async fn diagnose(&self, policy: RestartPolicy) -> Vec<Diagnosis> {
-        let mut state = self.survey(policy).await;
+        self.diagnose_with(self.engine.core.settings.markers, policy)
+            .await
+    }
+
+    async fn diagnose_with(&self, editor: MarkerEditor, policy: RestartPolicy) -> Vec<Diagnosis> {
+        let mut state = self.survey(editor, policy).await;
         let masters = 0..self.engine.quorum_config.masters;
         let now = clock::now();
 
@@ -162,13 +167,21 @@ impl Maintenance {
                     .map(|fault| fault.map_or(Answer::Unanswered, Answer::Failed))
                     .collect();
             }
-            // A marker with another maximum TTL is not judged, and so shows no quarantine.
+
+            // A marker with another maximum TTL is not judged, and so shows no quarantine. The locks
+            // that a master may have lost were taken under the recorded one, so that decides.
+            let as_recorded = self.diagnose_as_recorded(&before).await;
             self.replace_max_ttl(masters, &before).await;
             before = self.diagnose(RestartPolicy::Usual).await;
+            for (diagnosis, recorded) in before.iter_mut().zip(as_recorded) {
+                if recorded.membership != Membership::BadMarker {
+                    diagnosis.membership = recorded.membership;
+                }
+            }
         }
 
         // Masters that are all new first go through the steps of a new deployment.
-        let state = self.survey(RestartPolicy::Usual).await;
+        let state = self.survey(editor, RestartPolicy::Usual).await;
         let writes: &[Write] = match state.machine.is_new() {
             true => &[Write::Claim, Write::Commit, Write::AdmitByHand],
             false => &[Write::AdmitByHand],
@@ -198,6 +211,17 @@ impl Maintenance {
         let answers = self.rewrite(masters, change).await;
         self.report_admission(&before, &answers);
         answers
+    }
+
+    /// The diagnosis of a client that quarantines for the longest maximum TTL in `seen`.
+    async fn diagnose_as_recorded(&self, seen: &[Diagnosis]) -> Vec<Diagnosis> {
+        let recorded = || seen.iter().filter_map(|diagnosis| diagnosis.max_ttl);
+        let mut config = self.engine.core.settings.markers.config();
+        config.longest_ttl = recorded().max().unwrap_or(config.longest_ttl);
+
+        // It also accepts the shortest, which an earlier admission may have left on some masters.
+        let editor = MarkerEditor::new(config, recorded().min());
+        self.diagnose_with(editor, RestartPolicy::Usual).await
     }
 
     /// Records this handle's maximum TTL on those of `masters` that have another, and warns of each

@@ -185,6 +185,26 @@ fn admit_keeps_a_maximum_ttl_and_warns_during_a_quarantine() {
 }
 
 #[test]
+fn admit_warns_of_the_quarantine_of_the_maximum_ttl_that_it_replaces() {
+    // With the shorter one, the master's uptime has already outlasted the stated maximum.
+    for (stated, uptime) in [("60s", 0), ("100ms", 2)] {
+        let fleet = Fleet::start(1);
+        let shell = Shell::new(fleet.urls()).with("MAX_TTL", "96h");
+        shell.run("masters admit").expect(0);
+        restart_gracefully(&fleet);
+        let info = || fleet[0].command(&["INFO", "server"]).unwrap().text();
+        let is_younger = |seconds| info().contains(&format!("uptime_in_seconds:{seconds}\r"));
+        assert!(eventually(WAIT_LIMIT, || !(0..uptime).any(is_younger)));
+
+        let said = shell.with("MAX_TTL", stated).run("masters admit");
+        let warning = said.expect(0).err.split_once("master 1 had ");
+        let left = warning.and_then(|(_, rest)| rest.split_once("s of its quarantine left"));
+        let left = left.and_then(|(seconds, _)| seconds.parse::<f64>().ok());
+        assert!(left.is_some_and(|left| left > 95.0 * 3600.0), "{said:?}");
+    }
+}
+
+#[test]
 fn admit_and_repair_say_only_what_they_did_to_an_emptied_server() {
     let fleet = Fleet::start(1);
     let shell = Shell::new(fleet.urls()).with("RESTARTS", "strict");
