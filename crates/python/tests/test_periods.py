@@ -260,3 +260,23 @@ def test_status_names_what_it_may_not_read():
             status = redlock.status("k")
     assert (status.state, status.waiters, status.last_period) == ("free", None, None)
     assert "NOPERM" in status.unread["last_period"]
+
+
+@pytest.mark.parametrize("at_most_once", [False, True])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_release_inside_the_block_warns_once(either, key, caplog, at_most_once, is_async):
+    with either.lock(key, **TODAY, at_most_once=at_most_once) as held:
+        for _ in range(2):
+            asyncio.run(held.release_async()) if is_async else held.release()
+        assert not held.is_held
+
+    warnings = [message for message in caplog.messages if "once_per block" in message]
+    assert len(warnings) == (0 if at_most_once else 1)
+    assert all(key in each and "leave the release to the block" in each for each in warnings)
+
+
+def test_release_after_the_block_does_not_warn(either, key, caplog):
+    with either.lock(key, **TODAY) as held:
+        pass
+    held.release()
+    assert "once_per" not in caplog.text

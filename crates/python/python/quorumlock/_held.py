@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, Generic, cast
 
 from ._arguments import Duration, Name, duration
 from ._errors import Failure, LockLost, from_native
-from ._monitor import Watch
+from ._monitor import Watch, log
 from ._native import Operation
 from ._wait import wait, wait_async
 
@@ -116,11 +116,13 @@ class Held(Generic[Fence]):
     def release(self) -> None:
         """Releases the lock. Repeating the call is harmless.
 
-        A reentrant lock stays held for as long as another block is inside it.
+        A reentrant lock stays held for as long as another block is inside it. Inside a
+        `once_per` block this logs a warning, since another client can then repeat the job.
 
         Raises `LockLost` if it was not held until now, or `NoQuorum` if too few masters have
         confirmed the release, which then continues in the background.
         """
+        self._warn_if_unrecorded()
         try:
             wait(self._start_release())
         except LockLost as loss:
@@ -129,11 +131,22 @@ class Held(Generic[Fence]):
 
     async def release_async(self) -> None:
         """As `release`. Once started, the release continues even if the task is cancelled."""
+        self._warn_if_unrecorded()
         try:
             await wait_async(self._start_release())
         except LockLost as loss:
             self._watch.report(loss)
             raise
+
+    def _warn_if_unrecorded(self) -> None:
+        """Deferring the release instead could deadlock a program that relies on it."""
+        request = self._watch.request
+        if request.is_periodic and not request.at_most_once and self.is_held:
+            log.warning(
+                "the lock on %s was released inside its once_per block, before the period is"
+                " recorded, so another client can repeat the job; leave the release to the block",
+                request,
+            )
 
     def _loss(self) -> Failure | None:
         return self._guard.loss()
