@@ -162,7 +162,10 @@ step_wide_servers() { .ci/install /usr/sbin/pgpool=pgpool2 || true; }
 step_interop() { run_tests 'binary(interop)'; }
 step_simulations() { cargo_test "${lab[@]}"; }
 step_wide_tests() { run_tests "$(marked wide_tests)"; }
-step_wide_python() { python_tests wide; }
+step_wide_python() {
+  .ci/install uwsgi_python3=uwsgi-plugin-python3 || true
+  python_tests wide
+}
 step_newest_python() {
   has micromamba || { skip newest_python; return; }
   QUORUMLOCK_TEST_PYTHON=newest python_tests 'not wide'

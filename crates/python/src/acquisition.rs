@@ -73,7 +73,7 @@ impl Acquisition {
     ) -> PyResult<Self>
     where
         F: Future<Output = Result<T, Failure>> + Send + 'static,
-        T: for<'py> IntoPyObject<'py> + 'static,
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
     {
         let progress = Arc::<Progress>::default();
         let operation = Operation::new(start(Arc::clone(&progress)));
