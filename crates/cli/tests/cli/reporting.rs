@@ -161,6 +161,28 @@ fn running_out_of_file_descriptors_is_not_bad_input() {
 }
 
 #[test]
+fn doctor_blames_no_server_for_the_limit_of_open_files() {
+    let fleet = Fleet::start(3);
+    let mut exhausted = 0;
+    for files in 5..=20 {
+        let mut command = std::process::Command::new("sh");
+        command.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &files.to_string()]);
+        command.arg(env!("CARGO_BIN_EXE_quorumlock"));
+        command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+        let said = output(command, words("doctor --json"));
+
+        if said.out.contains("this client is at its limit of open files") {
+            assert!(!said.out.contains("Start the server"), "{said:?}");
+            exhausted += u32::from(said.out.contains("Raise that limit"));
+        }
+        if exhausted > 0 {
+            return;
+        }
+    }
+    panic!("no limit was too low for the connections alone");
+}
+
+#[test]
 fn a_killed_run_leaves_no_earlier_report() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
     let file = folder.path().join("report");

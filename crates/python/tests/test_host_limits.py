@@ -1,0 +1,125 @@
+"""A process that is briefly out of threads or descriptors keeps its locks, and recovers."""
+
+import contextlib
+
+import pytest
+import redis
+
+import servers
+
+SHORTAGE = """
+    import contextlib, logging, pathlib, resource
+    logging.disable()
+
+    def has_thread_for_jobs():
+        with contextlib.suppress(OSError):  # A thread may end meanwhile.
+            names = [file.read_text() for file in pathlib.Path("/proc/self/task").glob("*/comm")]
+            return any(name.startswith(("quorumlock-job", "tokio")) for name in names)
+        return True
+
+    @contextlib.contextmanager
+    def shortage(kind):
+        while has_thread_for_jobs():  # An idle one would hide the shortage.
+            time.sleep(0.01)
+
+        limit, is_root = getattr(resource, f"RLIMIT_{kind}"), os.getuid() == 0
+        usual = resource.getrlimit(limit)
+        resource.setrlimit(limit, (0, usual[1]))
+        if is_root:  # The limit of threads does not apply to root.
+            os.setresuid(65534, 65534, 0)
+        try:
+            yield
+        finally:
+            if is_root:
+                os.setresuid(0, 0, 0)
+            resource.setrlimit(limit, usual)
+
+    held = redlock.lock(f"{key}:held", ttl=60).acquire()
+"""
+
+RECOVERY = """
+    with redlock.lock(f"{key}:later", wait=60):
+        held.release()
+"""
+
+
+@pytest.fixture(params=["redis", "redis by name", "rediss", "postgres", "postgres with password"])
+def server(request, certificate, monkeypatch):
+    """A URL, and a function after which a further lock needs a new connection."""
+    if request.param.startswith("postgres"):
+        # Without one, a thread is needed for the password file even before the handshake.
+        if "password" in request.param:
+            monkeypatch.setenv("PGPASSWORD", "unused")
+        yield request.getfixturevalue("database"), lambda: None
+        return
+
+    cert, private = certificate
+    options = ["--tls-auth-clients", "no", "--tls-cert-file", cert, "--tls-key-file", private]
+    is_tls = request.param == "rediss"
+    with servers.redis(*(options if is_tls else []), tls=is_tls) as master:
+        url, trust = master.url, {}
+        if is_tls:
+            monkeypatch.setenv("SSL_CERT_FILE", cert)
+            url, trust = url.replace("redis:", "rediss:"), {"ssl_ca_certs": cert}
+        if "by name" in request.param:
+            url = url.replace("127.0.0.1", "localhost")
+        with contextlib.closing(redis.Redis.from_url(url, **trust)) as admin:
+            yield url, lambda: admin.client_kill_filter(_type="normal")
+
+
+def needs_threads(url):
+    return not url.startswith("redis://127.")
+
+
+@pytest.mark.parametrize(
+    ("kind", "cause"), [("NPROC", "cannot start a thread"), ("NOFILE", "limit of open files")]
+)
+def test_shortage_fails_only_a_connect(program, server, kind, cause):
+    url, disconnect = server
+    scenario = f"""
+    with shortage({kind!r}):
+        print("short")
+        input()
+
+        # The first refusals may only say that the connection was lost.
+        deadline, outcome = time.monotonic() + 30, ""
+        while "this client" not in outcome and outcome != "locked" and time.monotonic() < deadline:
+            try:
+                with redlock.lock(key, wait=0.1):
+                    outcome = "locked"
+            except quorumlock.Unavailable as refusal:
+                outcome = str(refusal)
+    """
+    child = program(SHORTAGE + scenario.rstrip() + RECOVERY + "    print(outcome)", [url])
+    child.expect("short")
+    disconnect()
+
+    output, _ = child.communicate("\n")
+    assert child.returncode == 0 and "panic" not in output, output
+    if kind == "NPROC" and not needs_threads(url):
+        assert output == "locked\n"
+    else:
+        assert cause in output and "hint: raise that limit of the client" in output, output
+        assert "that the server is running" not in output
+
+
+def test_waiters_without_threads_get_their_turn(program, fleet, redlock, key):
+    urls = [url.replace("127.0.0.1", "localhost") for url in fleet.urls]
+    scenario = """
+    async def take_turn():
+        async with redlock.lock(key, wait=100):
+            return 1
+
+    async def main():
+        with shortage("NPROC"):
+            waiters = asyncio.gather(*(take_turn() for _ in range(1000)))
+            await asyncio.sleep(1)  # Their subscriptions need new connections.
+            print("waiting")
+            print(sum(await waiters))
+
+    asyncio.run(main())
+    """
+    with redlock.lock(key):
+        child = program(SHORTAGE + scenario.rstrip() + RECOVERY, urls)
+        child.expect("waiting")
+    child.finish("1000\n")
