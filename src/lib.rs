@@ -137,6 +137,9 @@ pub use testing::InMemory;
 #[cfg(feature = "client")]
 #[doc(hidden)]
 pub use engine::Clearance;
+#[cfg(feature = "client")]
+#[doc(hidden)]
+pub use telemetry::samples;
 
 // The earlier name, kept for compatibility.
 #[cfg(feature = "client")]

@@ -2,7 +2,9 @@
 
 use super::request::Lock;
 use crate::error::Error;
+use crate::telemetry::samples::Buffer;
 use crate::{Election, PendingCleanup, Redlock, Stats};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A handle on locks of either backend; cheap to clone.
@@ -88,6 +90,12 @@ impl Locks {
     /// Returns the counters of this handle and its clones.
     pub fn stats(&self) -> Stats {
         either!(self, locks => locks.stats())
+    }
+
+    /// Adds this handle's metrics to `buffer` from now on, for Python. Only the first call counts.
+    #[doc(hidden)]
+    pub fn keep_samples_in(&self, buffer: Arc<Buffer>) {
+        either!(self, locks => locks.telemetry().keep_samples_in(buffer));
     }
 
     /// Rejects new acquisitions and waits for pending cleanup; see [`Redlock::close`].

@@ -18,7 +18,7 @@ use crate::config::credentials::{CredentialsCache, Provider};
 use crate::config::{Credentials, CredentialsRequest};
 use crate::error::Error;
 use crate::master::Keys;
-use crate::telemetry::Stats;
+use crate::telemetry::{Stats, Telemetry};
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -128,6 +128,10 @@ impl Locks {
     /// Returns the counters of this handle and its clones.
     pub fn stats(&self) -> Stats {
         self.pool.telemetry.stats()
+    }
+
+    pub(crate) fn telemetry(&self) -> &Telemetry {
+        &self.pool.telemetry
     }
 
     /// The warnings about the deployment since the previous call, which `tracing` gets too.

@@ -4,7 +4,6 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Fault, Keys};
 use crate::quorum::{AcquireOutcome, ExtendOutcome, Loss, Members, ReleaseOutcome};
-#[cfg(any(feature = "tracing", feature = "metrics"))]
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -68,7 +67,6 @@ pub(super) enum Completion {
     Dropped,
 }
 
-#[cfg(any(feature = "tracing", feature = "metrics"))]
 impl Completion {
     pub(super) fn label(self) -> Cow<'static, str> {
         match self {
@@ -79,7 +77,6 @@ impl Completion {
     }
 }
 
-#[cfg(any(feature = "tracing", feature = "metrics"))]
 pub(super) fn attempt_label(outcome: AcquireOutcome) -> &'static str {
     match outcome {
         AcquireOutcome::Granted { .. } => "granted",
@@ -90,7 +87,6 @@ pub(super) fn attempt_label(outcome: AcquireOutcome) -> &'static str {
     }
 }
 
-#[cfg(any(feature = "tracing", feature = "metrics"))]
 pub(super) fn answer_label(answer: Option<ReleaseOutcome>) -> &'static str {
     match answer {
         Some(ReleaseOutcome::WasOurs) => "was_ours",
@@ -100,7 +96,6 @@ pub(super) fn answer_label(answer: Option<ReleaseOutcome>) -> &'static str {
     }
 }
 
-#[cfg(any(feature = "tracing", feature = "metrics"))]
 pub(super) fn by_label(by: By) -> &'static str {
     match by {
         By::Watchdog => "watchdog",
@@ -111,7 +106,6 @@ pub(super) fn by_label(by: By) -> &'static str {
 /// Converts a variant's name to a label: `NotOurs` becomes `not_ours`.
 ///
 /// Allocates, so it is used only for rare events. New variants get a label automatically.
-#[cfg(any(feature = "tracing", feature = "metrics"))]
 pub(super) fn name_of(variant: &dyn std::fmt::Debug) -> String {
     let shown = format!("{variant:?}");
     let mut name = String::with_capacity(shown.len() + 4);
@@ -166,10 +160,6 @@ pub(super) enum Event {
     /// A master has started failing, or has recovered if there is no fault.
     Health { master: usize, fault: Option<Fault> },
     /// A connect has failed or a reply was overdue, whether or not a caller noticed.
-    #[cfg_attr(
-        not(feature = "metrics"),
-        expect(dead_code, reason = "it is counted, but too frequent to log")
-    )]
     MasterFault { master: usize, kind: &'static str },
     /// A master's replies keep being overdue while the others are prompt.
     Erratic { master: usize },
@@ -214,7 +204,7 @@ pub(super) enum Event {
     HeldLong { p99_percent: u32, warn_percent: u32 },
 }
 
-#[cfg(all(test, any(feature = "tracing", feature = "metrics")))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::FaultKind;

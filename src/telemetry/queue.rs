@@ -49,7 +49,7 @@ struct Shared {
     drained: Notify,
     dropped: AtomicU64,
     /// The masters' addresses, without credentials.
-    addresses: Box<[Arc<str>]>,
+    addresses: Arc<[Arc<str>]>,
 }
 
 #[derive(Default)]
@@ -67,7 +67,7 @@ struct State {
 }
 
 impl Queue {
-    pub(super) fn new(addresses: Box<[Arc<str>]>) -> Self {
+    pub(super) fn new(addresses: Arc<[Arc<str>]>) -> Self {
         Self(Arc::new(Shared {
             state: Mutex::default(),
             wake: Condvar::new(),
@@ -204,7 +204,7 @@ fn emit_all(shared: &Shared) {
                 .unwrap_or_default();
         }
         let dropped = shared.dropped.load(Ordering::Relaxed);
-        let end = || emitter.end(&shared.addresses, dropped);
+        let end = || emitter.end(dropped);
         catch_unwind(AssertUnwindSafe(end)).unwrap_or_default();
         if events.capacity() <= MAX_REUSED_CAPACITY {
             batch = events;
@@ -233,29 +233,28 @@ impl Emitter {
 
     fn emit(&mut self, event: Event, addresses: &[Arc<str>]) {
         #[cfg(feature = "metrics")]
-        self.meter.emit(&event, addresses);
+        self.meter.batch.add(&event, addresses);
         #[cfg(feature = "tracing")]
         super::trace::emit(&event, addresses);
         // The span of an acquisition is closed by this drop.
         drop(event);
     }
 
-    #[cfg_attr(
-        not(feature = "metrics"),
-        expect(unused_variables, reason = "only metrics use the addresses here")
-    )]
-    fn end(&mut self, addresses: &[Arc<str>], dropped: u64) {
+    /// After a batch. `dropped` counts the events that were dropped so far.
+    fn end(&mut self, dropped: u64) {
+        let more = dropped.saturating_sub(std::mem::replace(&mut self.dropped, dropped));
+
         #[cfg(feature = "metrics")]
-        self.meter.flush(addresses);
-        let more = dropped.saturating_sub(self.dropped);
-        if more == 0 {
-            return;
+        {
+            if more > 0 {
+                self.meter.batch.count_dropped(more);
+            }
+            self.meter.flush();
         }
-        self.dropped = dropped;
-        #[cfg(feature = "metrics")]
-        super::meter::dropped(more);
         #[cfg(feature = "tracing")]
-        super::trace::dropped(more);
+        if more > 0 {
+            super::trace::dropped(more);
+        }
     }
 }
 

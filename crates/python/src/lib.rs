@@ -24,6 +24,7 @@ mod operation;
 mod process;
 mod request;
 mod resource;
+mod samples;
 mod settings;
 mod status;
 
@@ -40,6 +41,7 @@ mod _native {
         notifier::Notifier,
         operation::Operation,
         process::begin_exit,
+        samples::{keep_samples, metrics, take_samples},
         settings::{check_prefix, parse_duration, parse_masters, read_file, read_masters, unquote},
     };
 

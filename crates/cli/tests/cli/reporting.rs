@@ -171,7 +171,10 @@ fn doctor_blames_no_server_for_the_limit_of_open_files() {
         command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
         let said = output(command, words("doctor --json"));
 
-        if said.out.contains("this client is at its limit of open files") {
+        if said
+            .out
+            .contains("this client is at its limit of open files")
+        {
             assert!(!said.out.contains("Start the server"), "{said:?}");
             exhausted += u32::from(said.out.contains("Raise that limit"));
         }

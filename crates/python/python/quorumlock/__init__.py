@@ -8,10 +8,12 @@ A native thread extends the lock, so it stays held while the GIL or the event lo
 paused process can still lose it, so let the database check the fencing token where that matters:
 before you read what decides a write, and with every write.
 
-See also the modules `barriers` (PostgreSQL), `compat` (redis-py's interface) and `testing`.
+See also the modules `barriers` (PostgreSQL), `compat` (redis-py's interface), `metrics` and
+`testing`.
 """
 
 from . import _initialize, _native
+from . import metrics as metrics  # Not in `__all__`, where it could hide a program's own name.
 from ._advisory import AdvisoryKey
 from ._client import Redlock, Stats
 from ._decorator import current

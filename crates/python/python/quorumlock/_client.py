@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
-from . import _settings
+from . import _reporter, _settings
 from ._advisory import AdvisoryKey, Resource, redis_name, wrong_resource
 from ._arguments import Duration, Name, duration
 from ._connection import Connection
@@ -217,14 +217,19 @@ class Redlock:
         return Election(self._connection, resource)
 
     def close(self, timeout: Duration = 1) -> None:
-        """Ends all waits with `Closed`, and waits for pending releases. Held locks stay valid."""
+        """Ends all waits with `Closed`, and waits for pending releases. Held locks stay valid.
+
+        If `quorumlock.metrics` is in use, this then passes on the samples so far.
+        """
         if closing := self._connection.close(duration("timeout", timeout)):
             wait(closing)
+        _reporter.flush()
 
     async def close_async(self, timeout: Duration = 1) -> None:
         """As `close`."""
         if closing := self._connection.close(duration("timeout", timeout)):
             await wait_async(closing)
+        await _reporter.flush_async()
 
     def __enter__(self) -> Self:
         return self

@@ -9,7 +9,7 @@ import weakref
 from datetime import timedelta
 from typing import TypeVar
 
-from . import _clock, _hints, _monitor, _native
+from . import _clock, _hints, _monitor, _native, _reporter
 from ._advisory import AdvisoryKey
 from ._errors import Closed, InvalidArgument, Unavailable
 from ._request import Request
@@ -148,3 +148,4 @@ def _drain_all() -> None:
         if connection := reference():
             connection.drain(timedelta(seconds=max(0, deadline - _clock.monotonic())))
     _monitor.stop(deadline)
+    _reporter.stop()

@@ -15,11 +15,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Self
 
-from . import _clock, _hints, _threads
+from . import _clock, _hints, _reporter, _threads
 from ._errors import Error, LockLost, NoQuorum, from_native
 from ._native import Acquisition, Client, Guard, Notifier, Operation
 from ._request import Request
-from ._wait import Dispatcher, eventlet_is_active
+from ._wait import Dispatcher, wait_for_keys
 
 log = logging.getLogger("quorumlock")
 
@@ -250,11 +250,7 @@ class Monitor(Dispatcher):
     def run(self) -> None:
         next_tick = _clock.monotonic() + TICK_MS / 1000
         while not self._exiting:
-            if eventlet_is_active():  # This is then a green thread, which must not block.
-                time.sleep(0.05)
-                keys = self.notifier.take()
-            else:
-                keys = self.notifier.wait(TICK_MS)
+            keys = wait_for_keys(self.notifier, TICK_MS)
             self._busy.add(self)
             for key in keys:
                 self._step(self.dispatch, [key])
@@ -284,6 +280,7 @@ class Monitor(Dispatcher):
             health.probe(self, resource, now)
         for queue in queues.values():
             _log_long_wait(queue, now)
+        _reporter.start()  # In case the process had no thread to spare.
 
 
 def _log_long_wait(queue: list[Wait], now: float) -> None:
@@ -327,7 +324,12 @@ def monitor() -> Monitor:
             finally:
                 if not started:  # The next acquisition tries again.
                     del _monitors[pid]
+            _reporter.start()
     return found
+
+
+def is_running() -> bool:
+    return os.getpid() in _monitors
 
 
 def stop(deadline: float) -> None:

@@ -1,0 +1,163 @@
+"""Passes metrics from the native buffer to the application's libraries, which are called sinks here.
+
+Invariants:
+1. Until there is a sink, there is no thread, fork hook or exit handler, and no sample is kept.
+2. Sinks run on a thread of their own, so that one that blocks delays no report of a lost lock. Only
+   a flush in a process that cannot start that thread calls them itself.
+3. A fork waits for the sinks, whose mutexes would otherwise stay locked in the child.
+"""
+
+import _thread
+import asyncio
+import atexit
+import contextlib
+import logging
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator
+
+from . import _clock, _native, _threads
+from ._wait import wait_for_keys
+
+# Takes a metric's name and the values of its labels. Its result adds to that counter, or
+# observes a value in that histogram.
+Sink = Callable[[str, list[str]], Callable[[float], object]]
+
+_INTERVAL_MS = 500
+# How long a flush and a fork wait for a sink that blocks. A child may hang if it is forked too soon.
+_FLUSH_SECONDS, _FORK_SECONDS = 2.0, 5.0
+_POLL_SECONDS = 0.001
+
+# By library.
+_sinks: dict[str, Sink] = {}
+_failed: set[Sink] = set()
+# Held while sinks run. Neither gevent nor eventlet replaces this type.
+_reporting = _thread.RLock()
+
+
+class _Reporter:
+    """The state and main loop of one process's thread."""
+
+    def __init__(self) -> None:
+        self.notifier = _native.Notifier()
+        # A ticket for each flush that is waiting.
+        self.flushes: set[object] = set()
+        self.is_stopped = False
+
+    def run(self) -> None:
+        while True:
+            wait_for_keys(self.notifier, _INTERVAL_MS)
+            if self.is_stopped:
+                return
+            served = self.flushes.copy()
+            _report()
+            self.flushes.difference_update(served)
+
+
+# By process id, because a fork from C code runs no hook.
+_reporters: dict[int, _Reporter] = {}
+
+
+def use(library: str, sink: Sink) -> None:
+    """Replaces any earlier sink for this library."""
+    if not _sinks and sys.platform != "win32":
+        os.register_at_fork(
+            before=_pause_sinks, after_in_parent=_resume_sinks, after_in_child=_forget_parent
+        )
+    _sinks[library] = sink
+    _native.keep_samples()
+
+    # Exit handlers run in reverse order, so this precedes the shutdown of the sink's exporter.
+    atexit.unregister(flush)
+    atexit.register(flush)
+
+
+def start() -> _Reporter | None:
+    """Starts this process's thread if there is a sink. Returns `None` unless it is running."""
+    if not _sinks:
+        return None
+
+    pid = os.getpid()
+    if (found := _reporters.get(pid)) is None:
+        created = _Reporter()
+        if (found := _reporters.setdefault(pid, created)) is created:
+            started = False
+            try:
+                started = _threads.start(created.run)
+            finally:
+                if not started:  # The next call tries again.
+                    created.is_stopped = True
+                    del _reporters[pid]
+    return None if found.is_stopped else found
+
+
+def stop() -> None:
+    """Flushes for the last time: a daemon thread must not be writing during shutdown."""
+    flush()
+
+    # A thread that a sink has blocked stays in charge, so that a later flush does not wait for ever.
+    if (found := _reporters.get(os.getpid())) and not found.flushes:
+        found.is_stopped = True
+
+
+def flush() -> None:
+    for _ in _until_flushed():
+        time.sleep(_POLL_SECONDS)
+
+
+async def flush_async() -> None:
+    for _ in _until_flushed():
+        await asyncio.sleep(_POLL_SECONDS)
+
+
+def _until_flushed() -> Iterator[None]:
+    """Yields until the sinks have all samples so far, or for as long as a flush may take."""
+    if not _sinks:
+        return
+    if not (reporter := start()):
+        _report()
+        return
+
+    ticket, deadline = object(), _clock.monotonic() + _FLUSH_SECONDS
+    reporter.flushes.add(ticket)
+    reporter.notifier.notify(0)
+    while ticket in reporter.flushes and _clock.monotonic() < deadline:
+        yield
+
+
+def _report() -> None:
+    if not (samples := _native.take_samples()):
+        return
+
+    with _reporting:
+        for library, sink in _sinks.copy().items():
+            for name, labels, count, observations in samples:
+                try:
+                    record = sink(name, labels)
+                    for value in observations or [count]:
+                        record(value)
+                except Exception:
+                    _log_failure(library, sink)
+
+
+def _log_failure(library: str, sink: Sink) -> None:
+    if sink not in _failed:
+        _failed.add(sink)
+        with contextlib.suppress(Exception):  # From a log handler or filter.
+            logging.getLogger("quorumlock").exception("%s has failed to record a metric", library)
+
+
+def _pause_sinks() -> None:
+    _reporting.acquire(timeout=_FORK_SECONDS)
+
+
+def _resume_sinks() -> None:
+    with contextlib.suppress(RuntimeError):  # The pause has timed out.
+        _reporting.release()
+
+
+def _forget_parent() -> None:
+    global _reporting
+    _reporting = _thread.RLock()
+    _reporters.clear()
