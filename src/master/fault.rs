@@ -422,6 +422,24 @@ impl Fault {
         }
     }
 
+    /// Whether the server would reject a lock on any key in the same way.
+    pub(crate) fn rejects_all_locks(&self) -> bool {
+        use FaultKind::{Busy, Loading, Misconfigured, OutOfMemory, ReadOnly, Unconfirmed};
+
+        // An ACL error says that the user cannot "access" a key, or cannot "run" a command.
+        let detail = self.detail.as_deref().unwrap_or_default();
+        let forbids_command = self.kind == FaultKind::NoPermission
+            && !["to access", "can't access"]
+                .iter()
+                .any(|words| detail.contains(words));
+
+        matches!(
+            self.kind,
+            Busy | Loading | Misconfigured | OutOfMemory | ReadOnly | Unconfirmed
+        ) || self.has_code("NOREPLICAS")
+            || forbids_command
+    }
+
     /// Whether the server rejected the command, as opposed to its outcome being unknown.
     pub(crate) fn is_server_answer(&self) -> bool {
         self.source
@@ -571,6 +589,40 @@ fn kind_of_code(code: &str, detail: Option<&str>) -> Option<FaultKind> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_errors_of_the_whole_server_reject_all_locks() {
+        for (reply, expected) in [
+            (
+                "OOM command not allowed when used memory > 'maxmemory'",
+                true,
+            ),
+            ("MISCONF Errors writing to the AOF file", true),
+            ("NOREPLICAS Not enough good replicas to write.", true),
+            (
+                "NOPERM User app has no permissions to run the 'set' command",
+                true,
+            ),
+            (
+                "ERR The user executing the script can't run this command",
+                true,
+            ),
+            ("NOPERM No permissions to access a key", false),
+            (
+                "NOPERM User app has no permissions to access the 'to run' key",
+                false,
+            ),
+            (
+                "WRONGTYPE Operation against a key holding the wrong kind of value",
+                false,
+            ),
+            ("ERR value is not an integer or out of range", false),
+        ] {
+            let value = redis::parse_redis_value(format!("-{reply}\r\n").as_bytes()).unwrap();
+            let fault = Fault::from(value.extract_error().unwrap_err());
+            assert_eq!(fault.rejects_all_locks(), expected, "{reply}");
+        }
+    }
 
     #[test]
     fn errors_inside_a_script_of_redis_6_keep_their_kind() {

@@ -159,7 +159,7 @@ pub(super) enum Event {
     },
     /// A master has started failing, or has recovered if there is no fault.
     Health { master: usize, fault: Option<Fault> },
-    /// A connect has failed or a reply was overdue, whether or not a caller noticed.
+    /// A connect has failed, a reply was overdue or a lock was rejected, whether or not a caller noticed.
     MasterFault { master: usize, kind: &'static str },
     /// A master's replies keep being overdue while the others are prompt.
     Erratic { master: usize },

@@ -121,3 +121,31 @@ tests:
       - eval_time: 16m
         alertname: QuorumlockMasterErratic
         exp_alerts: []
+  - name: a is full, and b was for a minute
+    interval: 1m
+    input_series:
+      - series: 'quorumlock_master_faults_total{job="pay",master="a",kind="rejected"}'
+        values: '0+5x30'
+      - series: 'quorumlock_master_faults_total{job="pay",master="b",kind="rejected"}'
+        values: '0x6 600x23'
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: QuorumlockMasterRejects
+        exp_alerts:
+          - exp_labels: {job: pay, master: a, severity: warning}
+            exp_annotations:
+              summary: "a rejects the locks of pay"
+  - name: a distant master restarts, and few of its votes arrive in time afterwards
+    interval: 30s
+    input_series:
+      - series: 'quorumlock_votes_total{job="pay",master="a",vote="failed"}'
+        values: '0x4 0+300x4 1200x50'
+      - series: 'quorumlock_votes_total{job="pay",master="a",vote="granted"}'
+        values: '0+1x60'
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="QuorumlockMasterFails",alertstate="pending"}[1h]))
+        eval_time: 30m
+        exp_samples: [{labels: "{}", value: 1}]
+      - expr: max_over_time(ALERTS{alertname="QuorumlockMasterFails",alertstate="firing"}[1h])
+        eval_time: 30m
+        exp_samples: []

@@ -1,9 +1,9 @@
 //! What a subscriber at INFO learns of failing masters, long waits and unconfirmed releases.
 
-use crate::support::{connect_all_with, eventually};
+use crate::support::{PATIENCE, connect_all, connect_all_with, eventually};
 use crate::{SOON, Watch, connect, flush_events, ms, secs, watch};
 use quorumlock::Redlock;
-use quorumlock_masters::{Fleet, Server};
+use quorumlock_masters::{Fleet, Relay, Rule, Server};
 use tokio::task::JoinSet;
 use tracing::Level;
 
@@ -87,6 +87,35 @@ async fn a_master_is_logged_once_when_it_fails_and_once_when_it_recovers() {
         &logged,
         &["WARN master is failing: connection", recovered, quarantined],
     );
+}
+
+#[tokio::test]
+async fn each_rejection_of_a_full_master_is_counted_however_late_it_comes() {
+    let watch = watch().await;
+    let fleet = Fleet::start(3);
+    let (mut urls, relay) = (fleet.urls(), Relay::to(fleet[0].address()));
+    urls[0] = relay.url();
+    let redlock = connect_all(urls).await;
+
+    // Only one key is at fault here.
+    fleet[1].command(&["HSET", "hash", "a", "b"]).unwrap();
+    drop(redlock.lock("hash").shared().try_acquire().await);
+
+    let fill = ["CONFIG", "SET", "maxmemory", "1"];
+    fleet[0].command(&fill).unwrap();
+    relay.answers(Rule::Delay(ms(50)));
+    for name in 0..20 {
+        let guard = redlock.lock(name.to_string()).acquire().await.unwrap();
+        guard.release().await.unwrap();
+    }
+
+    let rejections = || {
+        let mut series = watch.metrics.series();
+        series.retain(|series| series.contains("rejected"));
+        Vec::from_iter(series.iter().map(|series| watch.metrics.sum(series)))
+    };
+    let is_complete = eventually(PATIENCE, || rejections() == [20.0]).await;
+    assert!(is_complete, "{:?}", rejections());
 }
 
 #[tokio::test]

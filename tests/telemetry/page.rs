@@ -3,6 +3,7 @@
 use crate::{connect, secs, watch};
 use metrics::Unit;
 use quorumlock_masters::Fleet;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The documented metrics by name: kind, unit, labels.
@@ -141,7 +142,39 @@ async fn alerts_and_dashboard_ask_for_figures_that_are_there() {
 #[test]
 #[ignore = "needs promtool"]
 fn alerts_fire_when_they_should() {
-    let tests = path("tests/telemetry/alerts_test.yaml");
+    assert_promtool_passes(&path("tests/telemetry/alerts_test.yaml"));
+}
+
+/// A counter with labels does not exist before its first increment, which `increase()` thus misses.
+#[test]
+#[ignore = "needs promtool"]
+fn the_dashboard_shows_a_first_loss() {
+    let dashboard = std::fs::read_to_string(path("docs/monitoring/dashboard.json")).unwrap();
+    let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
+    let mut panels = dashboard["panels"].as_array().unwrap().iter();
+    let panel = panels.find(|panel| panel["title"] == "Locks lost").unwrap();
+    let query = panel["targets"][0]["expr"].as_str().unwrap();
+    let query = query
+        .replace("$job", "pay")
+        .replace("$__rate_interval", "1m");
+
+    let expect = |at, value| {
+        let sample = json!({"labels": r#"{reason="expired"}"#, "value": value});
+        json!({"expr": query, "eval_time": at, "exp_samples": [sample]})
+    };
+    let series = r#"quorumlock_losses_total{job="pay",reason="expired"}"#;
+    let test = json!({"tests": [{
+        "interval": "15s",
+        "input_series": [{"series": series, "values": "_x20 1x40"}],
+        "promql_expr_test": [expect("5m30s", 1), expect("8m", 0)],
+    }]});
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, test.to_string()).unwrap();
+    assert_promtool_passes(file.path());
+}
+
+fn assert_promtool_passes(tests: &std::path::Path) {
     let output = std::process::Command::new("promtool")
         .args(["test", "rules"])
         .arg(tests)

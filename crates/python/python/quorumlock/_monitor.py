@@ -31,13 +31,17 @@ OUTAGE_SECONDS, LONG_WAIT_SECONDS = 1.0, 10.0
 # How often the masters of a client in use are checked.
 PROBE_SECONDS = 10.0
 
+# A master's address, why it cannot be read, why it rejects locks, and whether it is erratic.
+MasterHealth = tuple[str, str | None, str | None, bool]
+
 
 class Health:
-    """Logs when the masters of one client fail, become erratic, and recover."""
+    """Logs when the masters of one client fail, reject locks, become erratic, and recover."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._faults: dict[str, str | None] = {}
+        self._rejections: dict[str, str | None] = {}
         self._erratic: dict[str, bool] = {}
         self._due = 0.0
 
@@ -49,13 +53,16 @@ class Health:
             self._due = now + PROBE_SECONDS
             monitor.when_ready(reading, self._report)
 
-    def _report(self, masters: list[tuple[str, str | None, bool]] | None, _: object) -> None:
-        for address, fault, is_erratic in masters or ():
+    def _report(self, masters: list[MasterHealth] | None, _: object) -> None:
+        for address, fault, rejection, is_erratic in masters or ():
             if fault and not self._faults.get(address):
                 log.warning("master %s is failing: %s", address, fault)
             elif not fault and self._faults.get(address):
                 log.info("master %s has recovered", address)
             self._faults[address] = fault
+
+            if not fault:
+                self._report_rejection(address, rejection)
 
             # This is tracked apart, since an erratic master can still fail outright.
             if is_erratic and not self._erratic.get(address):
@@ -67,6 +74,17 @@ class Health:
             elif not is_erratic and self._erratic.get(address):
                 log.info("master %s is no longer erratic", address)
             self._erratic[address] = is_erratic
+
+    def _report_rejection(self, address: str, rejection: str | None) -> None:
+        # Without a handler, Python would print the warning on standard error, which cron mails.
+        if not log.hasHandlers():
+            return
+
+        if rejection and not self._rejections.get(address):
+            log.warning("master %s is failing: it rejects locks: %s", address, rejection)
+        elif not rejection and self._rejections.get(address):
+            log.info("master %s has recovered: it grants locks again", address)
+        self._rejections[address] = rejection
 
 
 @dataclass(slots=True)
