@@ -97,7 +97,13 @@ impl fmt::Debug for Tls {
     }
 }
 
+/// rustls's words for a rejected server. `Fault` recognizes an untrusted one by them, so our own
+/// rejections use them too.
+pub(crate) const INVALID_PEER: &str = "invalid peer certificate";
+
 /// The cause and remedy of a rustls error, which reaches us as text.
+///
+/// Other crates read these words; see the header of `master/fault.rs` before you change them.
 pub(crate) fn explain_tls_error(error: &str) -> Option<&'static str> {
     let has = |names: &[&str]| names.iter().any(|name| error.contains(name));
     Some(if has(&["CaUsedAsEndEntity"]) {

@@ -6,6 +6,7 @@
 //! 3. A rejection by our own verifier names the certificate's fingerprint.
 
 use super::Fingerprint;
+use super::INVALID_PEER;
 use super::features::crypto_provider;
 use super::fingerprint::PARAMETER;
 use rustls::client::WantsClientCert;
@@ -134,7 +135,7 @@ impl ServerCertVerifier for Verifier {
                 .map_err(|error| error.to_string()),
             None if is_pinned => Ok(()),
             _ => Err(format!(
-                "invalid peer certificate: it does not match the URL's {PARAMETER}"
+                "{INVALID_PEER}: it does not match the URL's {PARAMETER}"
             )),
         };
         match verdict {

@@ -2,10 +2,20 @@
 //!
 //! Invariant: a fault never contains a password. It is built from server replies, operating system
 //! errors and fixed text, never from a connection URL.
+//!
+//! Two readers in other crates decide by the words of a fault or a configuration error:
+//! - Python's `compat/_server.py` takes its fallback for TLS, and so keeps its quarantine, by
+//!   `_TLS_REFUSAL`. That matches the description of `Untrusted`, the errors of `config/tls.rs` and
+//!   `config/verifier.rs`, and "no TLS cipher" in `net/tls_probe.rs`. It also matches the ordinary
+//!   words "the certificate ", and must not match "may require a client certificate" in `net/open.rs`.
+//! - The command's `doctor/checks/identity.rs` chooses its advice by words of `explain_tls_error`,
+//!   `sentinel_login_hint`, `Group::new`, `net/system_roots.rs` and `host/limit.rs`.
+//!
+//! Within this crate, carry a new cause as a value, like `Fault::is_client_limit`.
 
 use super::QuarantineCause;
 use super::net::secret::{one_line, without_secret};
-use crate::config::{explain_tls_error, without_verifier_prefix};
+use crate::config::{INVALID_PEER, explain_tls_error, without_verifier_prefix};
 use crate::host::limit;
 use crate::quorum::{ErrorClass, Vote};
 use std::error::Error;
@@ -539,7 +549,7 @@ fn kind_of(error: &redis::RedisError) -> FaultKind {
     match error.kind() {
         redis::ErrorKind::AuthenticationFailed => FaultKind::Auth,
         // redis-rs exposes rustls errors only as text.
-        _ if error.to_string().contains("invalid peer certificate") => FaultKind::Untrusted,
+        _ if error.to_string().contains(INVALID_PEER) => FaultKind::Untrusted,
         _ if explain_tls_error(&error.to_string()).is_some() => FaultKind::Auth,
         // redis-rs reports EOF in the middle of a reply as a parse error.
         redis::ErrorKind::Parse if error.to_string().contains("end of input") => {

@@ -12,6 +12,9 @@ use std::iter::successors;
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
 
+/// Our own verifier's rejection, which rustls and tokio-postgres pass on as text.
+pub(super) const FUTURE_LIST: &str = "a revocation list is dated in the future";
+
 /// Errors that only their text identifies: the text, the kind, and the remedy.
 const BY_TEXT: [(&str, FaultKind, &str); 9] = [
     (
@@ -54,7 +57,7 @@ const BY_TEXT: [(&str, FaultKind, &str); 9] = [
         "renew sslcrl or ~/.postgresql/root.crl",
     ),
     (
-        "revocation list is dated in the future",
+        FUTURE_LIST,
         FaultKind::Untrusted,
         "check this host's clock; each issuer in the chain needs a current list",
     ),

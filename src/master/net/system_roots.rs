@@ -5,7 +5,7 @@
 //!    to hang gets a successor beside it.
 //! 2. No lock is process-wide, so a forked child inherits none.
 
-use crate::config::explain_tls_error;
+use crate::config::{INVALID_PEER, explain_tls_error};
 use crate::host::{blocking, limit};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustls::RootCertStore;
@@ -148,8 +148,9 @@ impl Authorities {
         let cause = cause.to_string();
         let cause = explain_tls_error(&error.to_string()).unwrap_or(&cause);
         Some(io::Error::other(match self.is_complete {
-            // `Fault` recognizes an untrusted server by these words of rustls.
-            true => format!("invalid peer certificate: {cause}; {skipped}"),
+            true => format!("{INVALID_PEER}: {cause}; {skipped}"),
+            // This text must avoid rustls's words, by which `Fault` would see an untrusted server or a
+            // failed login. Either would end every wait, and could change the fallback of Python's `compat`.
             false => format!("{skipped}; {cause}"),
         }))
     }

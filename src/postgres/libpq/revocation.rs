@@ -7,6 +7,7 @@ use super::config::TlsSettings;
 use super::tls::read;
 use crate::config::features::crypto_provider;
 use crate::config::verifier::ChainCheck;
+use crate::postgres::fault::FUTURE_LIST;
 use crate::sys::clock;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
@@ -68,7 +69,7 @@ impl ChainCheck for RevocationLists {
         now: UnixTime,
     ) -> Result<(), Error> {
         use CertificateError::{NotValidForName, NotValidForNameContext, UnknownRevocationStatus};
-        let not_yet_valid = || Error::General("a revocation list is dated in the future".into());
+        let not_yet_valid = || Error::General(FUTURE_LIST.into());
         let verifier = self.verifier.as_ref().ok_or_else(not_yet_valid)?;
         let chain = [chain, &self.intermediates].concat();
         match verifier.verify_server_cert(leaf, &chain, name, &[], now) {
