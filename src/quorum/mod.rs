@@ -98,6 +98,7 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 // | FencedRound    | one fenced attempt        | the fencing tokens, and whether a second round is needed |
 // | Latency*       | one master                | whether it is too slow for a waiter to wait for          |
 // | PeriodCheck    | one periodic job          | whether it has run, and when to record it                |
+// | Punctuality*   | one master                | whether to report it as erratic                          |
 // | ReleaseTracker | one wait                  | whether release notifications trigger an attempt         |
 // | Restoration    | one lost counter          | its new value, or that tokens may repeat                 |
 // | RivalCheck     | one group                 | whether its primary may have been replaced               |
@@ -107,7 +108,7 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 // | Waiter*        | one wait                  | whether to queue, to subscribe and to skip slow masters  |
 // | Waiting        | one wait                  | when and how to retry, and when to give up               |
 //
-// * Private to this crate. `wait/mod.rs` follows a request through them.
+// * Private to this crate. `wait/mod.rs` explains how they relate.
 #[doc(hidden)]
 pub use self::{
     admission::{

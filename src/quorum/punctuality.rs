@@ -4,6 +4,17 @@
 //! A rate cannot show that. A leader that only extends meets a master's constant stalls about as
 //! often as a busy service meets its harmless forks. They differ in the prompt replies in between.
 //!
+//! A *streak* starts with a reply that was overdue while the other masters were prompt, and each further
+//! one continues it. In between, prompt replies are *sampled*, at most one per [`SAMPLE_INTERVAL`].
+//!
+//! The streak is reported once it has [`MIN_OVERDUE`] overdue replies, which span [`MIN_DURATION`].
+//!
+//! Until then it ends easily: after [`SAMPLES_TO_FORGET`] prompt samples in a row, or if its next
+//! overdue reply comes only after [`MAX_GAP`].
+//!
+//! Once it is reported, it ends only after two [lulls](LULL) in succession. Any overdue reply then
+//! restarts the current lull, even if the other masters were late too.
+//!
 //! Invariants:
 //! 1. The judgement is only reported. `latency.rs` decides whom a waiter waits for.
 //! 2. Only replies change it, so it needs no timer, and silence is never taken for a recovery.
@@ -22,7 +33,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(4);
 /// between the most frequent snapshots of Redis's default configuration, which are a minute apart.
 const SAMPLES_TO_FORGET: u32 = 5;
 /// This many prompt samples in a row are a *lull*. A streak that was reported ends after two, since
-/// random loss has single ones by chance. They may be a fork apart, or snapshots would prolong it.
+/// random loss has single ones by chance. Overdue replies may separate the two, since Redis stalls
+/// whenever it forks for a snapshot, and that would otherwise prolong the streak for ever.
 const LULL: u32 = 12;
 /// Overdue replies that are farther apart are unrelated, as when a firewall drops idle sockets.
 const MAX_GAP: Duration = Duration::from_secs(120);

@@ -4,6 +4,9 @@
 //! 1. A master's connects share one read, however many give up waiting for it. Only a read that seems
 //!    to hang gets a successor beside it.
 //! 2. No lock is process-wide, so a forked child inherits none.
+//! 3. A prompt read serves only the connects that have waited for it. A slow one is reused for up to
+//!    [`SLOW_READ_LIFETIME`], or no connect would ever fit into its timeout. [`SystemRoots::expire`]
+//!    ends that once a connect has succeeded, has met an untrusted server, or has blamed skipped files.
 
 use crate::config::{INVALID_PEER, explain_tls_error};
 use crate::host::{blocking, limit};
@@ -159,7 +162,8 @@ impl Authorities {
 /// A finished read.
 struct Snapshot {
     authorities: Authorities,
-    /// While this timer runs, later connections may use the result.
+    /// While this timer runs, later connections may use the result. A sleeping task stands in for a
+    /// deadline, because this layer may not read the clock.
     lifetime: Option<JoinHandle<()>>,
 }
 

@@ -51,6 +51,25 @@ fn forks_do_not_prevent_a_busy_clients_report_of_the_recovery() {
 }
 
 #[test]
+fn a_fork_that_delays_two_replies_does_not_cancel_the_lull_before_it() {
+    let is_overdue = |second| second <= 60 || second == 116 || second == 117;
+    assert_eq!(changes(1, is_overdue), [55, 165]);
+}
+
+#[test]
+fn delays_of_all_masters_do_not_join_forks_into_a_streak() {
+    let mut master = Punctuality::default();
+    for second in 0..600 {
+        match second % 30 {
+            0 => master.handle_overdue(at(second)),
+            15 => master.handle_end_of_wait(Overdue, at(second), at(second)),
+            _ => master.handle_end_of_wait(Prompt, at(second), at(second)),
+        }
+        assert!(!master.is_erratic());
+    }
+}
+
+#[test]
 fn overdue_replies_after_long_idle_times_are_unrelated() {
     assert!(changes(120, |_| true).is_empty());
 }

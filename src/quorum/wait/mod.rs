@@ -37,11 +37,14 @@
 //! | term | meaning | effect |
 //! |---|---|---|
 //! | slow | It is much farther away than a quorum, or erratic. | Waiters go on without its answers. It gets every request, and its votes count. |
-//! | erratic | Its replies were overdue repeatedly. | It is slow, unless a quorum needs it. Other handles may not have noticed, so the first in its queue gets a head start. |
+//! | erratic | Two of its replies were overdue within 10 s. | It is slow, unless a quorum needs it. Other handles may not have noticed, so the first in its queue gets a head start. |
 //! | suspect | Its socket is silent now. | A second socket is tried. |
 //! | stalled | That silence has lasted. | It is not chosen for queues or probes, and takes only a few more requests. |
 //!
 //! `quorum/latency.rs` decides the first two from past replies, and `quorum/silence.rs` the others.
+//!
+//! In the log and the metrics, *erratic* has a second meaning: replies were overdue for about a minute.
+//! `quorum/punctuality.rs` decides that. It is kept apart, since reporting must not steer waiters.
 //!
 //! # Tests
 //! The laboratory runs `Waiting`, but neither `Waiter` nor `Latency`. After a change to those, run
