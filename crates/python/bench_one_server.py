@@ -5,8 +5,11 @@ import asyncio
 import contextlib
 import functools
 import importlib.util
+import os
+import shutil
 import statistics
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +20,8 @@ from typing import Any, NamedTuple
 import redis
 import redis.asyncio
 import uvloop
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 import quorumlock
 import servers
@@ -25,9 +30,17 @@ ROUNDS = 11
 SECONDS = 0.4
 TTL = 10
 OURS, REDIS_PY = "quorumlock", "redis-py"
+PROMETHEUS, OPENTELEMETRY = "prometheus_client", "OpenTelemetry"
 
 # Makes the lock for a name.
 Locks = Callable[[str], Any]
+
+
+class Rival(NamedTuple):
+    name: str
+    locks: Locks
+    # Finishes the work in the background, which would otherwise count against the next rival.
+    flush: Callable[[], None] = lambda: None
 
 
 class Row(NamedTuple):
@@ -72,14 +85,15 @@ async def count_in_tasks(locks: Locks, names: list[str], end: float) -> int:
     return sum(await asyncio.gather(*map(count, names)))
 
 
-def rate(locks: Locks, callers: int, runner: asyncio.Runner | None) -> float:
+def rate(rival: Rival, callers: int, runner: asyncio.Runner | None) -> float:
     """Cycles per second, with a name for each caller."""
     names = [f"name:{number}" for number in range(callers)]
     start = time.perf_counter()
     if runner:
-        cycles = runner.run(count_in_tasks(locks, names, start + SECONDS))
+        cycles = runner.run(count_in_tasks(rival.locks, names, start + SECONDS))
     else:
-        cycles = count_on_threads(locks, names, start + SECONDS)
+        cycles = count_on_threads(rival.locks, names, start + SECONDS)
+    rival.flush()
     return cycles / (time.perf_counter() - start)
 
 
@@ -92,14 +106,17 @@ def measure(row: Row, url: str, packages: dict[str, ModuleType]) -> list[dict[st
         else:
             runner, client = None, stack.enter_context(redis.Redis.from_url(url))
 
-        rivals = [(REDIS_PY, functools.partial(client.lock, timeout=TTL))]
+        rivals = [Rival(REDIS_PY, functools.partial(client.lock, timeout=TTL))]
         for name, package in packages.items():
             redlock = stack.enter_context(package.Redlock(url))
-            rivals.append((name, functools.partial(redlock.lock, ttl=TTL)))
+            rival = Rival(name, functools.partial(redlock.lock, ttl=TTL))
+            if name in (PROMETHEUS, OPENTELEMETRY):
+                rival = rival._replace(flush=package._reporter.flush)
+            rivals.append(rival)
 
         rounds = []
         for _ in range(ROUNDS + 1):
-            rounds.append({name: rate(locks, row.callers, runner) for name, locks in rivals})
+            rounds.append({rival.name: rate(rival, row.callers, runner) for rival in rivals})
             rivals.reverse()
     return rounds[1:]  # The first one connects.
 
@@ -114,6 +131,28 @@ def import_other(folder: Path) -> ModuleType:
     return package
 
 
+def with_metrics(folder: Path) -> dict[str, ModuleType]:
+    """Imports a copy of this build for each library, since metrics cannot be turned off again."""
+    packages = {}
+    for name in (PROMETHEUS, OPENTELEMETRY):
+        shutil.copytree(Path(quorumlock.__file__).parent, folder / name / "quorumlock")
+        packages[name] = import_other(folder / name)
+
+    # The slower mode, which services with several workers need.
+    os.environ["PROMETHEUS_MULTIPROC_DIR"] = str(folder)
+    packages[PROMETHEUS].metrics.use_prometheus()
+    meter = MeterProvider([InMemoryMetricReader()]).get_meter("bench")
+    packages[OPENTELEMETRY].metrics.use_opentelemetry(meter)
+    return packages
+
+
+def compare(rounds: list[dict[str, float]], name: str, baseline: str) -> tuple[float, str]:
+    """Returns the median ratio, and a text that also has the range."""
+    ratios = sorted(each[name] / each[baseline] for each in rounds)
+    median = statistics.median(ratios)
+    return median, f"{median:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="fail if a limit is missed")
@@ -124,19 +163,19 @@ def main() -> None:
 
     packages = {OURS: quorumlock} | {str(it): import_other(it) for it in arguments.others}
     missed = False
-    with servers.redis() as server:
+    with servers.redis() as server, tempfile.TemporaryDirectory() as folder:
+        packages |= with_metrics(Path(folder))
         for row in ROWS:
             rounds = measure(row, server.url, packages)
             print(f"{row.title}: {statistics.median(each[OURS] for each in rounds):.0f} cycles/s")
 
-            for rival in [REDIS_PY, *map(str, arguments.others)]:
-                ratios = sorted(each[OURS] / each[rival] for each in rounds)
-                median = statistics.median(ratios)
-                line = f"  relative to {rival}: {median:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
-                if rival == REDIS_PY:
-                    missed |= median < row.limit
-                    line += f"; the limit is {row.limit}"
-                print(line)
+            median, text = compare(rounds, OURS, REDIS_PY)
+            missed |= median < row.limit
+            print(f"  relative to {REDIS_PY}: {text}; the limit is {row.limit}")
+            for other in map(str, arguments.others):
+                print(f"  relative to {other}: {compare(rounds, OURS, other)[1]}")
+            for name in (PROMETHEUS, OPENTELEMETRY):
+                print(f"  with {name}, relative to without: {compare(rounds, name, OURS)[1]}")
 
     if missed and arguments.check:
         sys.exit("a limit was missed")

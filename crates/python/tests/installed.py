@@ -26,6 +26,9 @@ with servers.masters(3) as masters, quorumlock.Redlock(m.url for m in masters) a
     with redlock.lock("installed", wait=30, fenced=True) as held:
         assert held.is_held
         assert held.fence
+        # Only here is the module built without the features of other crates, which add this thread.
+        threads = [file.read_text() for file in Path("/proc/self/task").glob("*/comm")]
+        assert "quorumlock\n" in threads and "quorumlock-even\n" not in threads
         for command in sys.argv[1:]:
             assert run(command, "-n") == (75, "")
     for command in sys.argv[1:]:

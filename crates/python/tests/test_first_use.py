@@ -117,8 +117,10 @@ def test_no_first_call_releases_the_gil(program, urls):
         # Native code reads this property, and the interpreter would switch threads in it.
         quorumlock._request.Request.caller = 0
 
+        _native.metrics()
+        _native.keep_samples()
         with redlock.lock(key, ttl=30, wait=30, fenced=True) as held:
-            assert held.fence
+            assert held.fence and _native.take_samples()
             with contextlib.suppress(quorumlock.Unavailable):
                 redlock.lock(key, wait=0).acquire()
         with redlock.lock(key, once_per="day", time_zone="Europe/Berlin", offset="03:00"):

@@ -1,4 +1,4 @@
-"""Passes metrics from the native buffer to the application's libraries, which are called sinks here.
+"""Passes metrics from the native buffer to the application's libraries, the sinks.
 
 Invariants:
 1. Until there is a sink, there is no thread, fork hook or exit handler, and no sample is kept.
@@ -25,7 +25,7 @@ from ._wait import wait_for_keys
 Sink = Callable[[str, list[str]], Callable[[float], object]]
 
 _INTERVAL_MS = 500
-# How long a flush and a fork wait for a sink that blocks. A child may hang if it is forked too soon.
+# How long a flush and a fork wait for a sink that blocks. An earlier fork risks a hung child.
 _FLUSH_SECONDS, _FORK_SECONDS = 2.0, 5.0
 _POLL_SECONDS = 0.001
 
@@ -96,7 +96,7 @@ def stop() -> None:
     """Flushes for the last time: a daemon thread must not be writing during shutdown."""
     flush()
 
-    # A thread that a sink has blocked stays in charge, so that a later flush does not wait for ever.
+    # A thread that a sink has blocked stays in charge, or a later flush would wait for ever.
     if (found := _reporters.get(os.getpid())) and not found.flushes:
         found.is_stopped = True
 

@@ -2,9 +2,9 @@
 
     quorumlock.metrics.use_prometheus()
 
-One call covers every client of the process and of its forks, also those that exist already. Samples
-are passed on twice a second, by `Redlock.close`, and at exit. The manual's page on observability lists
-the metrics, and has alerts for them.
+One call covers every client of the process and of its forks, also those that exist already.
+Samples are passed on twice a second, by `Redlock.close`, and at exit. The manual's page on
+observability lists the metrics, and has alerts for them.
 """
 
 import functools
@@ -65,7 +65,9 @@ def _prometheus_sink(registry: "CollectorRegistry") -> _reporter.Sink:
     families: dict[str, Counter | Histogram] = {}
     for name, description, labels, buckets in _native.metrics():
         if buckets:
-            families[name] = Histogram(name, description, labels, registry=registry, buckets=buckets)
+            families[name] = Histogram(
+                name, description, labels, registry=registry, buckets=buckets
+            )
         else:
             families[name] = Counter(name, description, labels, registry=registry)
 
