@@ -17,9 +17,17 @@ impl fmt::Display for NoThread {
 
 impl Error for NoThread {}
 
+/// The error of opening a file now, if the process is out of descriptors. It explains a failure
+/// whose cause is known only as text.
+#[cfg(all(feature = "postgres", feature = "tls"))]
+pub(crate) fn lack_of_descriptors() -> Option<io::Error> {
+    let error = std::fs::File::open("/").err();
+    error.filter(|error| reached(error).is_some())
+}
+
 /// Names the limit that `error` shows to be reached, if any.
 ///
-/// The command's `doctor` recognizes these texts by the words "this client".
+/// The command's `doctor` reads these texts.
 pub(crate) fn reached(error: &io::Error) -> Option<&'static str> {
     if error.get_ref().is_some_and(|cause| cause.is::<NoThread>()) {
         return Some(

@@ -2,4 +2,5 @@
 
 pub(crate) mod blocking;
 pub(crate) mod limit;
+mod pool;
 pub(crate) mod thread;

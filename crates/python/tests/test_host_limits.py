@@ -1,6 +1,7 @@
 """A process that is briefly out of threads or descriptors keeps its locks, and recovers."""
 
 import contextlib
+import socket
 
 import pytest
 import redis
@@ -18,8 +19,8 @@ SHORTAGE = """
         return True
 
     @contextlib.contextmanager
-    def shortage(kind):
-        while has_thread_for_jobs():  # An idle one would hide the shortage.
+    def shortage(kind, keeps_idle_thread=False):
+        while kind == "NPROC" and not keeps_idle_thread and has_thread_for_jobs():
             time.sleep(0.01)
 
         limit, is_root = getattr(resource, f"RLIMIT_{kind}"), os.getuid() == 0
@@ -101,6 +102,49 @@ def test_shortage_fails_only_a_connect(program, server, kind, cause):
     else:
         assert cause in output and "hint: raise that limit of the client" in output, output
         assert "that the server is running" not in output
+
+
+def test_lack_of_a_descriptor_for_sslrootcert_is_no_untrusted_server(program, certificate):
+    """PostgreSQL's files are read after its socket is opened, and before the server must answer."""
+    scenario = """
+    import contextlib, logging, resource
+    logging.disable()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+    descriptors = []
+    with contextlib.suppress(OSError):
+        while True:
+            descriptors.append(os.dup(0))
+
+    # Each try gets further, until one waits for the server.
+    refusal = ""
+    while "timed out" not in refusal:
+        os.close(descriptors.pop())
+        try:
+            redlock.lock(key, wait=0).acquire()
+        except quorumlock.Error as error:
+            print(refusal := str(error))
+    """
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        options = f"sslmode=verify-full&sslrootcert={certificate[0]}&connect_timeout=2"
+        url = f"postgres://app:secret@127.0.0.1:{silent.getsockname()[1]}?{options}"
+        child = program(scenario, [url])
+        output = child.communicate()[0]
+
+    assert child.returncode == 0, output
+    assert "limit of open files" in output and "not trusted" not in output, output
+
+
+def test_idle_thread_serves_a_burst_of_logins_at_the_limit(program, database):
+    scenario = """
+    async def main():
+        locks = (redlock.lock(f"{key}:{number}", wait=60) for number in range(20))
+        for each in await asyncio.gather(*(lock.acquire_async() for lock in locks)):
+            await each.release_async()
+
+    with shortage("NPROC", keeps_idle_thread=True):
+        asyncio.run(main())
+    """
+    program(SHORTAGE + scenario.rstrip() + RECOVERY, [database]).finish()
 
 
 def test_waiters_without_threads_get_their_turn(program, fleet, redlock, key):

@@ -6,7 +6,7 @@ use super::transport::{Connection, Handshake, Pending, Socket};
 use crate::config::features::crypto_provider;
 use crate::config::read_file;
 use crate::config::verifier::{ChainCheck, certificates, client_config};
-use crate::host::blocking;
+use crate::host::{blocking, limit};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::from_io;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -78,11 +78,13 @@ struct Reloading(Arc<(TlsSettings, Pem)>);
 impl Reloading {
     async fn load(&self) -> Result<MakeRustlsConnect, Fault> {
         let inputs = Arc::clone(&self.0);
-        let load = move || connector(&inputs.0, inputs.1.clone());
-        match blocking::run("TLS files", load).await.map_err(from_io)? {
+        let load = move || match connector(&inputs.0, inputs.1.clone()) {
             Ok((connector, _)) => Ok(connector),
-            Err(cause) => Err(Fault::with_detail(FaultKind::Untrusted, cause)),
-        }
+            // An untrusted server ends every wait, which a shortage must not.
+            Err(cause) => Err(limit::lack_of_descriptors()
+                .map_or_else(|| Fault::with_detail(FaultKind::Untrusted, cause), from_io)),
+        };
+        blocking::run("TLS files", load).await.map_err(from_io)?
     }
 }
 

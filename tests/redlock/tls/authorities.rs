@@ -232,7 +232,12 @@ async fn a_read_that_outlasts_the_connect_timeout_is_not_repeated() {
 
     let threads = fs::read_dir("/proc/self/task").unwrap().flatten();
     let names = threads.flat_map(|thread| fs::read_to_string(thread.path().join("comm")));
-    assert_eq!(names.filter(|name| name.starts_with("tokio")).count(), 1);
+    assert_eq!(
+        names
+            .filter(|name| name.starts_with("quorumlock-job"))
+            .count(),
+        1
+    );
 
     // A second read would never end.
     fs::write(&file, &certificate.pem).unwrap();
