@@ -432,9 +432,9 @@ impl Fault {
         }
     }
 
-    /// Whether the server would reject a lock on any key in the same way.
+    /// Whether the server has rejected a lock for a cause that is the same for every key.
     pub(crate) fn rejects_all_locks(&self) -> bool {
-        use FaultKind::{Busy, Loading, Misconfigured, OutOfMemory, ReadOnly, Unconfirmed};
+        use FaultKind::{Busy, Loading, Misconfigured, OutOfMemory, ReadOnly};
 
         // An ACL error says that the user cannot "access" a key, or cannot "run" a command.
         let detail = self.detail.as_deref().unwrap_or_default();
@@ -445,7 +445,7 @@ impl Fault {
 
         matches!(
             self.kind,
-            Busy | Loading | Misconfigured | OutOfMemory | ReadOnly | Unconfirmed
+            Busy | Loading | Misconfigured | OutOfMemory | ReadOnly
         ) || self.has_code("NOREPLICAS")
             || forbids_command
     }

@@ -196,7 +196,7 @@ impl Pool {
             },
             None => {
                 health.handle_reachable();
-                health.handle_vote();
+                health.handle_vote(true);
             }
         }
     }

@@ -165,8 +165,9 @@ fn the_dashboard_shows_a_first_loss() {
     let series = r#"quorumlock_losses_total{job="pay",reason="expired"}"#;
     let test = json!({"tests": [{
         "interval": "15s",
-        "input_series": [{"series": series, "values": "_x20 1x40"}],
-        "promql_expr_test": [expect("5m30s", 1), expect("8m", 0)],
+        // The scrape at 10 min fails.
+        "input_series": [{"series": series, "values": "_x20 1x19 stale 1x20"}],
+        "promql_expr_test": [expect("5m30s", 1), expect("8m", 0), expect("11m", 0)],
     }]});
 
     let file = tempfile::NamedTempFile::new().unwrap();

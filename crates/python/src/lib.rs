@@ -39,7 +39,7 @@ mod _native {
         holder::Observer,
         initialize::initialize,
         notifier::Notifier,
-        operation::Operation,
+        operation::{Operation, sleep},
         process::begin_exit,
         samples::{keep_samples, metrics, take_samples},
         settings::{check_prefix, parse_duration, parse_masters, read_file, read_masters, unquote},

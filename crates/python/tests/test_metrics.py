@@ -209,6 +209,7 @@ def test_sink_that_blocks_delays_no_loss_and_does_not_prevent_the_exit(program):
 
 
 @pytest.mark.wide
+@pytest.mark.timeout(900)  # An unoptimized build needs two minutes of CPU time to fill it.
 def test_full_buffer_counts_what_it_drops(program):
     scenario = """
     from quorumlock.testing import InMemory
@@ -239,6 +240,38 @@ def test_exit_flushes_before_the_exporter_shuts_down(program):
     atexit.register(lambda: print(acquired()))
     use_prometheus()
     lock(3)
+    """
+    program(PRELUDE + scenario).finish("3\n")
+
+
+def test_close_async_does_not_need_the_loops_clock(program):
+    scenario = """
+    import freezegun
+
+    async def main():
+        async with redlock, redlock.lock(key):
+            pass
+
+    use_prometheus()
+    with freezegun.freeze_time("2020-01-01"):
+        asyncio.run(main())
+    print(acquired())
+    """
+    program(PRELUDE + scenario).finish("1\n")
+
+
+def test_child_of_multiprocessing_flushes_as_it_ends(program, monkeypatch, tmp_path):
+    monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path))
+    scenario = """
+    import multiprocessing
+    from prometheus_client.multiprocess import MultiProcessCollector
+    use_prometheus()
+    child = multiprocessing.get_context("fork").Process(target=lock, args=[3])
+    child.start()
+    child.join()
+
+    MultiProcessCollector(registry := prometheus_client.CollectorRegistry())
+    print(acquired(registry))
     """
     program(PRELUDE + scenario).finish("3\n")
 
@@ -316,9 +349,12 @@ FULL_MASTER = """
     print("connected")
     input()
 
-    # Each round has a probe of the masters.
+    # Each round has a probe of the masters. The full one can still deny, which is no recovery.
     for _ in range(3):
         lock(10)
+        time.sleep(1.1)
+        with contextlib.suppress(quorumlock.LockHeld):
+            redlock.lock("busy", shared=True, wait=0).acquire()
         time.sleep(0.6)
     until(lambda: value("master_faults_total", master=MASTER, kind="rejected") >= 30)
 """
@@ -331,6 +367,9 @@ def test_full_master_is_counted_and_logged_once(program, has_logging):
         urls, address = [master.url for master in masters], f"127.0.0.1:{masters[0].port}"
         with quorumlock.Redlock(urls, timeout=20) as redlock, redlock.lock("admit"):
             servers.wait_until(lambda: full.exists("admit"))
+        for url in urls:
+            with redis.Redis.from_url(url) as master:
+                master.set("busy", "another token", ex=600)
 
         before = f"MASTER = {address!r}" + "; import logging; logging.basicConfig()" * has_logging
         child = program(scenario, urls, before)

@@ -219,7 +219,7 @@ class Redlock:
     def close(self, timeout: Duration = 1) -> None:
         """Ends all waits with `Closed`, and waits for pending releases. Held locks stay valid.
 
-        If `quorumlock.metrics` is in use, this then passes on the samples so far.
+        If `quorumlock.metrics` is in use, this then waits up to 2 s more to pass on the samples.
         """
         if closing := self._connection.close(duration("timeout", timeout)):
             wait(closing)

@@ -8,7 +8,6 @@ Invariants:
 """
 
 import _thread
-import asyncio
 import atexit
 import contextlib
 import logging
@@ -18,7 +17,7 @@ import time
 from collections.abc import Callable, Iterator
 
 from . import _clock, _native, _threads
-from ._wait import wait_for_keys
+from ._wait import wait_async, wait_for_keys
 
 # Takes a metric's name and the values of its labels. Its result adds to that counter, or
 # observes a value in that histogram.
@@ -27,7 +26,7 @@ Sink = Callable[[str, list[str]], Callable[[float], object]]
 _INTERVAL_MS = 500
 # How long a flush and a fork wait for a sink that blocks. An earlier fork risks a hung child.
 _FLUSH_SECONDS, _FORK_SECONDS = 2.0, 5.0
-_POLL_SECONDS = 0.001
+_POLL_MS = 1
 
 # By library.
 _sinks: dict[str, Sink] = {}
@@ -43,6 +42,8 @@ class _Reporter:
         self.notifier = _native.Notifier()
         # A ticket for each flush that is waiting.
         self.flushes: set[object] = set()
+        # A flush has timed out during the current report, so further ones do not wait.
+        self.is_blocked = False
         self.is_stopped = False
 
     def run(self) -> None:
@@ -53,6 +54,7 @@ class _Reporter:
             served = self.flushes.copy()
             _report()
             self.flushes.difference_update(served)
+            self.is_blocked = False
 
 
 # By process id, because a fork from C code runs no hook.
@@ -67,10 +69,18 @@ def use(library: str, sink: Sink) -> None:
         )
     _sinks[library] = sink
     _native.keep_samples()
+    _flush_at_exit()
 
-    # Exit handlers run in reverse order, so this precedes the shutdown of the sink's exporter.
-    atexit.unregister(flush)
+
+def _flush_at_exit() -> None:
+    # Exit handlers run in reverse order, so this precedes the shutdown of every exporter so far.
     atexit.register(flush)
+
+    # A child of multiprocessing may run only these.
+    if (module := sys.modules.get("multiprocessing")) and module.parent_process():
+        from multiprocessing.util import Finalize
+
+        Finalize(None, flush, exitpriority=0)
 
 
 def start() -> _Reporter | None:
@@ -89,6 +99,8 @@ def start() -> _Reporter | None:
                 if not started:  # The next call tries again.
                     created.is_stopped = True
                     del _reporters[pid]
+            if started:
+                _flush_at_exit()
     return None if found.is_stopped else found
 
 
@@ -103,12 +115,13 @@ def stop() -> None:
 
 def flush() -> None:
     for _ in _until_flushed():
-        time.sleep(_POLL_SECONDS)
+        time.sleep(_POLL_MS / 1000)
 
 
 async def flush_async() -> None:
-    for _ in _until_flushed():
-        await asyncio.sleep(_POLL_SECONDS)
+    with contextlib.suppress(OSError):  # The timer needs a thread.
+        for _ in _until_flushed():
+            await wait_async(_native.sleep(_POLL_MS))
 
 
 def _until_flushed() -> Iterator[None]:
@@ -122,8 +135,10 @@ def _until_flushed() -> Iterator[None]:
     ticket, deadline = object(), _clock.monotonic() + _FLUSH_SECONDS
     reporter.flushes.add(ticket)
     reporter.notifier.notify(0)
-    while ticket in reporter.flushes and _clock.monotonic() < deadline:
+    while ticket in reporter.flushes and not reporter.is_blocked:
         yield
+        if _clock.monotonic() >= deadline and ticket in reporter.flushes:
+            reporter.is_blocked = True
 
 
 def _report() -> None:
