@@ -276,6 +276,18 @@ def test_child_of_multiprocessing_flushes_as_it_ends(program, monkeypatch, tmp_p
     program(PRELUDE + scenario).finish("3\n")
 
 
+def test_first_lock_survives_an_import_of_multiprocessing_on_another_thread(program):
+    scenario = """
+    import types
+    use_prometheus()
+    sys.modules["multiprocessing"] = types.ModuleType("multiprocessing")  # It has no names yet.
+    lock()
+    redlock.close()
+    print(acquired())
+    """
+    program(PRELUDE + scenario).finish("1\n")
+
+
 def test_child_neither_inherits_a_sinks_mutex_nor_repeats_samples(program):
     scenario = """
     import signal

@@ -76,8 +76,10 @@ def _flush_at_exit() -> None:
     # Exit handlers run in reverse order, so this precedes the shutdown of every exporter so far.
     atexit.register(flush)
 
-    # A child of multiprocessing may run only these.
-    if (module := sys.modules.get("multiprocessing")) and module.parent_process():
+    # A child of multiprocessing may run only its finalizers. Elsewhere that module may be absent,
+    # or still being imported by another thread.
+    parent_process = getattr(sys.modules.get("multiprocessing"), "parent_process", None)
+    if parent_process and parent_process():
         from multiprocessing.util import Finalize
 
         Finalize(None, flush, exitpriority=0)
