@@ -231,7 +231,7 @@ impl Pool {
         let (pool, connector) = (Arc::downgrade(self), Arc::clone(&self.connector));
         self.spawn(async move {
             let began = clock::now();
-            // Tokio panics if it cannot start a blocking thread, and the request must hear of that.
+            // The request must hear of a panic too, or it would wait for this login for ever.
             let result = AssertUnwindSafe(connector.connect()).catch_unwind().await;
             let result = result.unwrap_or_else(|_| Err(Fault::new(FaultKind::ConnectionLost)));
             let Some(pool) = pool.upgrade() else { return };

@@ -153,7 +153,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
             render::answer(&commands::completions::completions(shell), settings.json())
         }
     };
-    // Do not wait for pending DNS lookups.
+    // Do not wait for any blocking task that a dependency has started.
     runtime.shutdown_background();
     answer
 }
