@@ -33,9 +33,12 @@ impl FromPyObject<'_, '_> for Resource {
 
         // A proxy for bytes, such as Django's lazy object, is a name too. It is tried last, because
         // the first extraction that fails releases the GIL, and a fork at that moment can hang.
-        let Some(numbers) = resource.getattr_opt("_numbers")? else {
+        // The class is asked, since a proxy may answer for any attribute, or raise any error.
+        if !resource.get_type().hasattr("_numbers")? {
             return Ok(Self::Name(resource.extract()?));
-        };
+        }
+
+        let numbers = resource.getattr("_numbers")?;
         let key = match numbers.len()? {
             1 => Key::from(numbers.extract::<(i64,)>()?.0),
             _ => Key::from(numbers.extract::<(i32, i32)>()?),

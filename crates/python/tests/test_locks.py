@@ -261,6 +261,19 @@ def test_a_proxy_for_bytes_is_a_name(memory):
         memory.lock("k", wait=0).acquire()
 
 
+@pytest.mark.parametrize("look_up", [{}.get, {}.__getitem__], ids=["answers", "raises"])
+def test_a_proxy_is_a_name_whatever_it_does_with_unknown_attributes(memory, look_up):
+    class Proxy:
+        __class__ = bytes
+        __getitem__ = b"k".__getitem__
+
+        def __getattr__(self, name):
+            return getattr(b"k", name) if hasattr(bytes, name) else look_up(name)
+
+    with memory.lock(Proxy()), pytest.raises(quorumlock.LockHeld):
+        memory.lock("k", wait=0).acquire()
+
+
 def test_missing_in_memory_master_is_no_panic(memory):
     with pytest.raises(ValueError, match="between 0 and 2"):
         memory.fail(3)
