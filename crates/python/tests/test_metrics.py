@@ -390,8 +390,8 @@ def test_full_master_is_counted_and_logged_once(program, has_logging):
         output = child.communicate("\n")[0]
 
     assert child.returncode == 0, output
-    warning = f"master {address} is failing: it rejects locks: out of memory"
-    assert output.count(warning) == output.count("rejects") == has_logging, output
+    warning = f"master {address} rejected a lock, and has granted none since: out of memory"
+    assert output.count(warning) == output.count("rejected a lock") == has_logging, output
 
 
 def test_error_of_one_key_is_no_fault_of_the_master(program):

@@ -81,7 +81,10 @@ class Health:
             return
 
         if rejection and not self._rejections.get(address):
-            log.warning("master %s is failing: it rejects locks: %s", address, rejection)
+            # Only a grant shows a recovery, and a leader or its standby may ask for none for hours.
+            log.warning(
+                "master %s rejected a lock, and has granted none since: %s", address, rejection
+            )
         elif not rejection and self._rejections.get(address):
             log.info("master %s has recovered: it grants locks again", address)
         self._rejections[address] = rejection
