@@ -9,7 +9,8 @@
 //!   `config/verifier.rs`, and "no TLS cipher" in `net/tls_probe.rs`. It also matches the ordinary
 //!   words "the certificate ", and must not match "may require a client certificate" in `net/open.rs`.
 //! - The command's `doctor/checks/identity.rs` chooses its advice by words of `explain_tls_error`,
-//!   `sentinel_login_hint`, `Group::new`, `net/system_roots.rs` and `host/limit.rs`.
+//!   `sentinel_login_hint`, `Group::new` and `net/system_roots.rs`. Its `own_limits.rs` does so
+//!   by those of `host/limit.rs` and `engine/thread.rs`.
 //!
 //! Within this crate, carry a new cause as a value, like `Fault::is_client_limit`.
 

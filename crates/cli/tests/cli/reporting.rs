@@ -1,11 +1,13 @@
 //! Reporting: undeliverable output, runs that never started, and error kinds.
 
+use std::collections::BTreeSet;
 use std::process::Stdio;
 
 use crate::support::{
     JobOutput, Running, SOON, Said, bare, default_timeouts, on, output, run, words,
 };
 use quorumlock_masters::{Fleet, eventually};
+use serde_json::Value;
 
 /// Runs the command twice: with standard output on a full disk, and on a closed pipe.
 fn with_broken_stdout(fleet: &Fleet, line: &str) -> [(&'static str, Said); 2] {
@@ -163,26 +165,31 @@ fn running_out_of_file_descriptors_is_not_bad_input() {
 #[test]
 fn doctor_blames_no_server_for_the_limit_of_open_files() {
     let fleet = Fleet::start(3);
-    let mut exhausted = 0;
-    for files in 5..=20 {
+    let mut checks = BTreeSet::new();
+    for files in 5..=40 {
         let mut command = std::process::Command::new("sh");
         command.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &files.to_string()]);
         command.arg(env!("CARGO_BIN_EXE_quorumlock"));
         command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
         let said = output(command, words("doctor --json"));
 
-        if said
-            .out
-            .contains("this client is at its limit of open files")
-        {
-            assert!(!said.out.contains("Start the server"), "{said:?}");
-            exhausted += u32::from(said.out.contains("Raise that limit"));
+        // With too few descriptors even to start, it has no findings.
+        let report: Value = serde_json::from_str(&said.out).unwrap_or_default();
+        for finding in report["findings"].as_array().into_iter().flatten() {
+            let field = |name| finding[name].as_str().unwrap();
+            if field("what").contains("Too many open files") {
+                assert!(field("mend").contains("this host's limit"), "{finding}");
+                checks.insert(field("check").to_owned());
+            }
         }
-        if exhausted > 0 {
+
+        // As the limit rises, each of these is the one that meets it.
+        let expected = ["reachable", "client", "writes"];
+        if expected.iter().all(|check| checks.contains(*check)) {
             return;
         }
     }
-    panic!("no limit was too low for the connections alone");
+    panic!("only {checks:?} met the limit");
 }
 
 #[test]

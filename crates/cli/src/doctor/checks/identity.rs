@@ -65,23 +65,9 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
             }
             _ => "Start the server, or check the network path to it.",
         };
-        let fix = advice_at_limit(&error.text).unwrap_or(fix);
         Finding::danger("reachable", &[index], what).with_advice(&why, fix)
     };
     down.map(finding).collect()
-}
-
-/// The remedy if an error says that this process is out of threads or descriptors.
-pub(super) fn advice_at_limit(error: &str) -> Option<&'static str> {
-    let names_limit = [
-        "this client cannot start a thread",
-        "is at its limit of open files",
-    ];
-    let advice = "Raise that limit on this host, and run doctor again. The server may be healthy.";
-    names_limit
-        .iter()
-        .any(|words| error.contains(words))
-        .then_some(advice)
 }
 
 /// Reports a denied `INFO` once, rather than in every check that needs it.

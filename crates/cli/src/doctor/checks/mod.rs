@@ -7,6 +7,7 @@ mod fences;
 mod identity;
 mod memory;
 mod network;
+mod own_limits;
 mod permissions;
 mod replicas;
 mod restarts;
@@ -62,8 +63,8 @@ pub(super) fn run_all(deployment: &Deployment) -> Vec<Finding> {
     let masters = deployment.masters_only();
     let of_entries = OF_ALL.iter().flat_map(|check| check(deployment));
     let of_masters = OF_MASTERS.iter().flat_map(|check| check(&masters));
-    let findings = of_entries.chain(of_masters).collect();
-    let mut findings = development::fold(deployment, findings);
+    let findings = of_entries.chain(of_masters).map(own_limits::advise);
+    let mut findings = development::fold(deployment, findings.collect());
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings
 }

@@ -2,7 +2,6 @@
 
 use quorumlock::FaultKind;
 
-use crate::doctor::checks::identity::advice_at_limit;
 use crate::doctor::findings::{Finding, Level, group_equal, list, on, unknown};
 use crate::doctor::readings::{Deployment, Permission, Purpose, Server};
 
@@ -37,10 +36,10 @@ pub(super) fn writes(deployment: &Deployment) -> Vec<Finding> {
     });
     let finding = |(indices, why): (Vec<usize>, String)| {
         let what = format!("Writes fail {}: {why}.", on(deployment, &indices));
-        let fix = advice_at_limit(&why)
-            .unwrap_or("Resolve the server's error; its log and INFO have details.");
-        Finding::danger("writes", &indices, what)
-            .with_advice("The master cannot vote for any lock.", fix)
+        Finding::danger("writes", &indices, what).with_advice(
+            "The master cannot vote for any lock.",
+            "Resolve the server's error; its log and INFO have details.",
+        )
     };
     group_equal(refused).into_iter().map(finding).collect()
 }
