@@ -172,7 +172,9 @@ def main() -> int:
     parser.add_argument("--rust", metavar="FILTER", help="only these tests, as for nextest -E")
     parser.add_argument("--python", metavar="KEYWORDS", help="only these tests, as for pytest -k")
     options = parser.parse_args()
-    parts = {"tests": options.rust, "python": options.python}
+    # Python goes first: 0.1.7's last test starts a `tail` that outlives it by up to a second, and
+    # its `check` would find that as a leftover process.
+    parts = {"python": options.python, "tests": options.rust}
     chosen = [step for step, part in parts.items() if part is not None]
     steps, may_fail = chosen or list(parts), read_may_fail()
     files = combine(entries("releases.txt")[-1].split()[0])

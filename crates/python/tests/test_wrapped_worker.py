@@ -36,12 +36,12 @@ def worker(fleet, key, tmp_path):
     # Celery cannot restart itself if it was started with `python -m`.
     celery = [Path(sys.executable).with_name("celery"), "-A", "app", "worker", "--concurrency=1"]
     quick = ["--loglevel=info", "--without-mingle", "--without-gossip", "--without-heartbeat"]
-    command = ["sh", "-c", 'touch log; tail -f log --pid=$$ & exec "$@" >>log 2>&1', "sh"]
+    command = [str(word) for word in [*run, "--", *celery, *quick]]
     with servers.redis() as broker, Celery(broker=broker.url, set_as_current=False) as app:
         app.send_task("work")
         env = {**os.environ, "BROKER": broker.url}
-        command += map(str, [*run, "--", *celery, *quick])
         with servers.process(command, "received", cwd=tmp_path, env=env) as process:
+            (tmp_path / "log").symlink_to(os.readlink(f"/proc/{process.pid}/fd/2"))
             started = tmp_path / "started"
             servers.wait_until(lambda: started.exists() and started.read_text())
             yield process
