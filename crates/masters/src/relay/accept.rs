@@ -29,10 +29,10 @@ pub(super) async fn serve(
     loop {
         let now = *rules.borrow_and_update();
         if now.end {
-            return;
+            return stop_listening(listener);
         }
         if now.refuse {
-            drop(listener);
+            stop_listening(listener);
             *lock(&shared.listening) = false;
             while rules.borrow_and_update().refuse {
                 if rules.changed().await.is_err() || rules.borrow().end {
@@ -59,6 +59,12 @@ pub(super) async fn serve(
             changed = rules.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// Dropping the listener is not enough: a child that another thread is starting has a copy until its `exec`.
+fn stop_listening(listener: TcpListener) {
+    // Some systems other than Linux cannot shut a listener down.
+    shutdown(&listener, Shutdown::Both).unwrap_or_default();
 }
 
 async fn connection(

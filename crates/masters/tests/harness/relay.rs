@@ -168,6 +168,25 @@ fn a_refusing_relay_is_a_closed_port() {
 }
 
 #[test]
+fn a_relay_refuses_while_another_thread_starts_programs() {
+    let server = Server::start();
+    let relay = Relay::to(server.address());
+
+    // Until its `exec`, each child has a copy of the listening socket.
+    let starter = std::thread::spawn(|| {
+        for _ in 0..300 {
+            std::process::Command::new("true").status().unwrap();
+        }
+    });
+    while !starter.is_finished() {
+        relay.refuse(true);
+        Wire::connect(relay.address(), SOON).unwrap_err();
+        relay.refuse(false);
+    }
+    starter.join().unwrap();
+}
+
+#[test]
 fn a_master_that_is_gone_and_back() {
     let server = Server::start();
     let relay = Relay::to(server.address());
