@@ -33,8 +33,8 @@ impl FromPyObject<'_, '_> for Resource {
 
         // A proxy for bytes, such as Django's lazy object, is a name too. It is tried last, because
         // the first extraction that fails releases the GIL, and a fork at that moment can hang.
-        // The class is asked, since a proxy may answer for any attribute, or raise any error.
-        if !resource.get_type().hasattr("_numbers")? {
+        // As in `isinstance`, `__class__` decides: a proxy may answer for any other attribute, or raise.
+        if !resource.getattr("__class__")?.hasattr("_numbers")? {
             return Ok(Self::Name(resource.extract()?));
         }
 

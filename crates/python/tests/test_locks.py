@@ -274,6 +274,14 @@ def test_a_proxy_is_a_name_whatever_it_does_with_unknown_attributes(memory, look
         memory.lock("k", wait=0).acquire()
 
 
+def test_a_proxy_for_an_advisory_key_is_that_key(memory):
+    from django.utils.functional import SimpleLazyObject
+
+    key = quorumlock.AdvisoryKey(7)
+    with memory.lock(SimpleLazyObject(lambda: key)), pytest.raises(quorumlock.LockHeld):
+        memory.lock(key, wait=0).acquire()
+
+
 def test_missing_in_memory_master_is_no_panic(memory):
     with pytest.raises(ValueError, match="between 0 and 2"):
         memory.fail(3)
