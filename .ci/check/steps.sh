@@ -224,6 +224,8 @@ step_release_binary() {
 step_book() {
   .ci/tool mdbook
   mdbook build docs
+  # Without its feature `search`, mdBook leaves the index out silently.
+  ls docs/book/searchindex*.js
 }
 
 # The crate is empty on other targets, so `clippy` does not see it.
