@@ -25,6 +25,7 @@ mod examples;
 mod fencing;
 mod fixture;
 mod fork;
+mod guide;
 mod holders;
 mod holding;
 mod in_memory;

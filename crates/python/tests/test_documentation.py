@@ -1,5 +1,6 @@
 """The manual's snippets and the Celery example."""
 
+import os
 import re
 import subprocess
 import sys
@@ -8,11 +9,24 @@ from pathlib import Path
 import pytest
 
 import demo
+import quorumlock
+import quorumlock.compat
 import servers
 
-PAGE = (Path(__file__).parents[3] / "docs/python.md").read_text()
-README = (Path(__file__).parents[3] / "README.md").read_text()
+ROOT = Path(__file__).parents[3]
+PAGE = (ROOT / "docs/python.md").read_text()
+README = (ROOT / "README.md").read_text()
 QUIET = "import logging; logging.disable()"
+
+PROGRAM = re.compile(
+    r"<!-- needs: server -->\n```python\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL
+)
+PAGES_WITH_PROGRAMS = [
+    page
+    for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
+    if PROGRAM.search(page.read_text())
+]
+SEPARATOR = "@@ next block"
 
 
 def test_snippets_run(program):
@@ -25,12 +39,35 @@ def test_snippets_run(program):
         )
 
 
-def test_readme_program_runs(program):
-    (code,) = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+@pytest.mark.parametrize("page", PAGES_WITH_PROGRAMS, ids=lambda page: page.name)
+def test_programs_for_your_own_server_run(page, tmp_path):
+    """A page's blocks run as one program. A text block that directly follows one is its output."""
+    blocks = PROGRAM.findall(page.read_text())
+    code = f"\nprint({SEPARATOR!r})\n".join(code for code, _ in blocks)
+
     with servers.redis() as master:
-        code, urls = re.subn(r"redis://[\w.:]+", master.url, code)
-        assert urls == 1
-        program(code, before=QUIET).finish("charging\n")
+        script = tmp_path / "page.py"
+        script.write_text(code.replace("redis://localhost:6379", master.url))
+        variables = os.environ | {"QUORUMLOCK_MASTERS": master.url}
+        result = subprocess.run(
+            [sys.executable, script], env=variables, cwd=tmp_path, capture_output=True, text=True
+        )
+    assert result.returncode == 0, result.stderr
+
+    outputs = result.stdout.split(f"{SEPARATOR}\n")
+    for (code, quoted), output in zip(blocks, outputs, strict=True):
+        pattern = ".*".join(map(re.escape, quoted.split("…")))
+        assert not quoted or re.fullmatch(pattern, output), f"{code}\nprinted:\n{output}"
+    assert any(outputs), "no block did anything"
+
+
+def test_another_client_releases_by_token_as_in_the_guide(redlock, fleet, key):
+    token = redlock.lock(key, watchdog=False).acquire().token
+    assert redlock.status(key).state == "held"
+
+    with quorumlock.Redlock(fleet.urls, **fleet.options(fleet.urls)) as other:
+        quorumlock.compat.Lock(other, key).do_release(token)
+        assert other.status(key).state == "free"
 
 
 @pytest.mark.timeout(300)
