@@ -30,12 +30,12 @@ SEPARATOR = "@@ next block"
 
 
 def test_snippets_run(program):
-    snippets = "".join(re.findall(r"tests run it -->\n```python\n(.*?)```", PAGE, re.DOTALL))
+    snippets = "".join(re.findall(r"needs: server -->\n```python\n(.*?)```", PAGE, re.DOTALL))
     with servers.redis() as master:
         code, urls = re.subn(r"redis://[\w.:]+", master.url, snippets)
         assert urls == 1
-        program(code + "pay(1); asyncio.run(transfer())", before=QUIET).finish(
-            "charging\nreporting\nbacking up\nleading in term 1\ncancelled if the lock is lost\n"
+        program(code, before=QUIET).finish(
+            "charging\nreporting\ncancelled if the lock is lost\nbacking up\nleading in term 1\n"
         )
 
 

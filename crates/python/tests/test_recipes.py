@@ -20,7 +20,8 @@ from fastapi import Depends, FastAPI
 import quorumlock
 import servers
 
-PAGE = (Path(__file__).parents[3] / "docs/python.md").read_text()
+DOCS = Path(__file__).parents[3] / "docs"
+PAGE = (DOCS / "frameworks.md").read_text()
 CHARGE_ONCE = "INSERT INTO charges SELECT '{0}' EXCEPT SELECT payment FROM charges"
 REQUESTS = 45  # FastAPI has 40 threads.
 
@@ -142,7 +143,7 @@ def test_bounded_recipe_holds_through_a_cancellation_and_skips_a_lost_lock(memor
 
 
 def test_locked_is_no_query(memory):
-    assert "`if redlock.locked(name):` is always true" in PAGE
+    assert "`if redlock.locked(name):` is always true" in (DOCS / "python.md").read_text()
     assert memory.locked("k") and memory.status("k").state == "free"
 
 
