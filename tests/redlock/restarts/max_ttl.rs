@@ -1,6 +1,6 @@
 //! The deployment's maximum TTL survives restarts and misconfigured clients.
 //!
-//! `docs/restarts.md` changes it in three steps: clients accept both values, `set_max_ttl` rewrites
+//! `docs/restarts.md` changes it in three phases: clients accept both values, `set_max_ttl` rewrites
 //! the markers, and clients use only the new value.
 
 use super::{SHORT_MAX_TTL, marker, settings, until};

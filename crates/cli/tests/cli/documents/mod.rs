@@ -9,6 +9,7 @@ mod error_messages;
 mod helpers;
 mod links;
 mod numbers;
+mod operators;
 mod own_server;
 mod page;
 mod recipes;
