@@ -54,7 +54,7 @@ async fn documented_sql_runs_unchanged() {
     for block in &sql {
         answers.push(ledger.database.sql(block).unwrap());
     }
-    assert_eq!(answers, ["", "t|\nreceipt 12", "f|receipt 12", "0"]);
+    assert_eq!(answers, ["t|\nreceipt 12", "f|receipt 12", "0", ""]);
     assert_eq!(ledger.state().0, 900);
 
     for (holder, passes) in [

@@ -5,7 +5,7 @@
 //! and exceed those issued before the attempt began. The lock key is left out, which only adds
 //! behaviours; the quarantine is assumed, so no attempt spans a data loss.
 //!
-//! In bounded storage (`docs/fencing.md`) a counter expires, and a permanent *floor* remembers the
+//! In bounded storage (`docs/counters.md`) a counter expires, and a permanent *floor* remembers the
 //! highest token of several resources. A *neighbour* is another resource with the same floor. A
 //! *repair* copies counters and floors to a master that lost its data.
 #![expect(clippy::print_stdout, reason = "state counts, for `--nocapture`")]
