@@ -20,7 +20,8 @@ pub struct CheckSpec {
     pub name: &'static str,
     /// A short description of the check, or of the behaviour without the rule.
     pub title: &'static str,
-    /// The ID of the removed rule or assumption in `docs/guarantees.md`, if any.
+    /// The ID of the removed rule (`docs/verification.md`) or assumption (`docs/guarantees.md`),
+    /// if any.
     pub without: Option<&'static str>,
     /// The assumptions, one sentence each.
     pub assumed: &'static [&'static str],
