@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 from ._arguments import wrong_type
 from ._held import Held
+from ._streaming import RECIPES, warn_if_streamed
 
 if TYPE_CHECKING:
     from ._lock import Lock
@@ -18,7 +19,10 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_GENERATOR = "a generator would run after the release; take the lock inside it"
+_GENERATOR = (
+    "a generator would run after the release; take the lock around the loop that consumes it,"
+    f" or for a web response {RECIPES}"
+)
 _current: ContextVar[Held | None] = ContextVar("quorumlock.current", default=None)
 
 
@@ -30,8 +34,8 @@ def current() -> Held:
     return held
 
 
-def _finished(lock: "Lock", result: T) -> T:
-    """Rejects a result whose work has not run yet."""
+def _finished(lock: "Lock", function: object, result: T) -> T:
+    """Rejects a result whose work has not run yet, and warns of one whose work may not have."""
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError("the coroutine would run after the release; decorate the `async def`")
@@ -39,6 +43,7 @@ def _finished(lock: "Lock", result: T) -> T:
         raise TypeError(_GENERATOR)
     if lock._request.is_periodic and isinstance(result, asyncio.Future | Future):
         _require_success(result)
+    warn_if_streamed(function, result)
     return result
 
 
@@ -79,7 +84,7 @@ def call_under(lock: "Lock", held: Held, function: Callable[..., T], args: Any, 
     outer = _current.get()
     try:
         _current.set(held)
-        return _finished(lock, function(*args, **kwargs))
+        return _finished(lock, function, function(*args, **kwargs))
     finally:
         _current.set(outer)
 
@@ -88,7 +93,7 @@ async def _call_async(lock: "Lock", function: Any, args: Any, kwargs: Any) -> An
     async with lock as held:
         token = _current.set(held)
         try:
-            return _finished(lock, await function(*args, **kwargs))
+            return _finished(lock, function, await function(*args, **kwargs))
         finally:
             # The garbage collector closes a coroutine in another context.
             with contextlib.suppress(ValueError):
