@@ -336,6 +336,67 @@ def test_greenlets(program, patch):
     program(PRELUDE + scenario, before=quiet + patch).finish("5\n")
 
 
+GEVENT = "from gevent import monkey; monkey.patch_all(); import gevent"
+
+
+@pytest.mark.parametrize("is_old", [True, False])
+@pytest.mark.parametrize("starter", ["greenlet", "monitor", "thread pool"])
+def test_greenlet_gets_the_mutex_after_a_report(
+    program, older, monkeypatch, tmp_path, is_old, starter
+):
+    monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path))
+    scenario = f"""
+    starter, reports = {starter!r}, []
+    block = monkey.get_original("time", "sleep")
+
+    def identify():
+        "Runs under the mutex of all metrics. The first report keeps that for a while."
+        if gevent.getcurrent() is not request and not reports:
+            reports.append(None)
+            block(0.3)
+        return os.getpid()
+
+    request = gevent.getcurrent()
+    prometheus_client.values.ValueClass = prometheus_client.values.MultiProcessValue(identify)
+    requests = prometheus_client.Counter("requests", "")
+    use_prometheus()
+
+    if starter == "monitor":  # As after the process was out of threads.
+        quorumlock._monitor._reporter = type("Unable", (), dict(start=lambda: None))
+        lock()
+        quorumlock._monitor._reporter = quorumlock._reporter
+    elif starter == "thread pool":
+        gevent.get_hub().threadpool.apply(lock)
+
+    with gevent.Timeout(20):
+        lock()
+        while not acquired():
+            requests.inc()
+            time.sleep(0.001)
+    print(gevent.wait(timeout=20))  # The reports do not keep the hub alive.
+    """
+    before = (older("gevent", "26.7.0") if is_old else "") + "\n" + GEVENT
+    program(PRELUDE + scenario, before=before).finish("True\n")
+
+
+def test_old_gevent_flushes_in_a_forked_child_and_at_exit(program, older):
+    scenario = """
+    import atexit
+    gevent.sleep(0)
+    atexit.register(lambda: print(acquired()))
+    use_prometheus()
+    lock(2)
+    until(lambda: acquired() == 2)
+
+    if os.fork() == 0:
+        lock(3)
+    else:
+        os.waitpid(-1, 0)
+        lock()
+    """
+    program(PRELUDE + scenario, before=f"{older('gevent', '26.7.0')}\n{GEVENT}").finish("5\n3\n")
+
+
 def test_compat_on_a_redis_py_client_counts_no_locks(program):
     scenario = """
     import redis

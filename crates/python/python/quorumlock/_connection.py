@@ -9,7 +9,7 @@ import weakref
 from datetime import timedelta
 from typing import TypeVar
 
-from . import _clock, _hints, _monitor, _native, _reporter
+from . import _clock, _hints, _monitor, _native, _reporter, _shutdown
 from ._advisory import AdvisoryKey
 from ._errors import Closed, InvalidArgument, Unavailable
 from ._request import Request
@@ -143,6 +143,10 @@ if sys.platform == "linux":
 def _drain_all() -> None:
     """Releases nothing: a daemon thread or a subprocess may still be working under a lock."""
     _native.begin_exit()
+    if _shutdown.has_interrupted_package():
+        _monitor.stop(deadline=0)
+        return
+
     deadline = _clock.monotonic() + _EXIT_SECONDS
     for reference in _connections.valuerefs():
         if connection := reference():

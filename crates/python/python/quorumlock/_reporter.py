@@ -3,7 +3,8 @@
 Invariants:
 1. Until there is a sink, there is no thread, fork hook or exit handler, and no sample is kept.
 2. Sinks run on a thread of their own, so that one that blocks delays no report of a lost lock. Only
-   a flush in a process that cannot start that thread calls them itself.
+   a flush in a process that cannot start that thread calls them itself. Under an old gevent, that
+   thread hands them to a greenlet.
 3. A fork waits for the sinks, whose mutexes would otherwise stay locked in the child.
 """
 
@@ -16,7 +17,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 
-from . import _clock, _native, _threads
+from . import _clock, _native, _old_gevent, _shutdown, _threads
 from ._wait import wait_async, wait_for_keys
 
 # Takes a metric's name and the values of its labels. Its result adds to that counter, or
@@ -52,7 +53,7 @@ class _Reporter:
             if self.is_stopped:
                 return
             served = self.flushes.copy()
-            _report()
+            _old_gevent.call_safely(_report)
             self.flushes.difference_update(served)
             self.is_blocked = False
 
@@ -74,7 +75,7 @@ def use(library: str, sink: Sink) -> None:
 
 def _flush_at_exit() -> None:
     # Exit handlers run in reverse order, so this precedes the shutdown of every exporter so far.
-    atexit.register(flush)
+    atexit.register(_handle_exit)
 
     # A child of multiprocessing may run only its finalizers. Elsewhere that module may be absent,
     # or still being imported by another thread.
@@ -83,6 +84,13 @@ def _flush_at_exit() -> None:
         from multiprocessing.util import Finalize
 
         Finalize(None, flush, exitpriority=0)
+
+
+def _handle_exit() -> None:
+    if _shutdown.has_interrupted_package():
+        abandon()
+    else:
+        flush()
 
 
 def start() -> _Reporter | None:
@@ -112,6 +120,12 @@ def stop() -> None:
 
     # A thread that a sink has blocked stays in charge, or a later flush would wait for ever.
     if (found := _reporters.get(os.getpid())) and not found.flushes:
+        found.is_stopped = True
+
+
+def abandon() -> None:
+    """Stops the thread without a flush."""
+    if found := _reporters.get(os.getpid()):
         found.is_stopped = True
 
 
