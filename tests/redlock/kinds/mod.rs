@@ -7,6 +7,7 @@ mod period;
 mod period_backends;
 mod permits;
 mod shared;
+mod stampede;
 mod status;
 
 use crate::fixture::default_timeouts;

@@ -7,7 +7,7 @@ use quorumlock_masters::Group;
 #[test]
 fn blocks_for_your_own_server_run() {
     let mut pages = pages();
-    let needs_server = |block: &Block| block.needs() == Some("server");
+    let needs_server = |block: &Block| block.is_run() && block.needs() == Some("server");
     pages.retain(|page| page.blocks.iter().any(needs_server));
     assert!(pages.len() >= 4, "was the mark changed?");
     for mut page in pages {
