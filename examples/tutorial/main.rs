@@ -1,4 +1,4 @@
-//! The programs of `docs/tutorial.md`: a nightly job, a pool of workers, a leader.
+//! The programs of `docs/tutorial.md` and `docs/periodic.md`: a nightly job, a pool of workers, a leader.
 //!
 //! `eval "$(quorumlock masters start)"`, then `cargo run --example tutorial`. Hosts are tasks here, each with a handle
 //! of its own.

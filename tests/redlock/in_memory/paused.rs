@@ -129,3 +129,17 @@ async fn lost_fallible_work_names_its_resource() {
         assert!(error.to_string().contains("\"nightly\""), "{error}");
     }
 }
+
+/// The advice of "Keeping a guard" in `docs/library.md`.
+#[tokio::test(start_paused = true)]
+async fn only_max_hold_frees_the_lock_of_a_guard_that_is_never_dropped() {
+    let masters = masters().await;
+    let _forgotten = masters.lock("a").ttl(secs(3)).acquire().await.unwrap();
+    let next = masters.lock("a").wait(secs(30)).acquire().await;
+    assert!(next.unwrap_err().is_held());
+
+    let bounded = masters.lock("b").ttl(secs(3)).max_hold(secs(6));
+    let forgotten = bounded.acquire().await.unwrap();
+    let _next = masters.lock("b").wait(secs(9)).acquire().await.unwrap();
+    assert!(!forgotten.is_held());
+}
