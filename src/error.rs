@@ -7,6 +7,7 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::config::ConfigError;
 use crate::master::{Fault, Holder, Keys};
 use crate::quorum::{BadInput, Loss};
+use names::Resources;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -54,7 +55,7 @@ pub struct Error(Box<Inner>);
 #[derive(Clone)]
 struct Inner {
     kind: ErrorKind,
-    resources: Option<Keys>,
+    resources: Option<Resources>,
     masters: Vec<MasterAnswer>,
     cause: Cause,
     /// Duration and attempt count of a wait that timed out.
@@ -101,15 +102,15 @@ enum Cause {
 impl Error {
     pub(crate) fn of_masters(
         kind: ErrorKind,
-        resources: &Keys,
+        resources: impl Into<Resources>,
         masters: Vec<MasterAnswer>,
     ) -> Self {
-        Self::new(kind, Some(resources.clone()), masters, Cause::Answers)
+        Self::new(kind, Some(resources.into()), masters, Cause::Answers)
     }
 
     /// Makes this the error of a request for `resources` that is queued behind `ahead` local waiters.
     pub(crate) fn behind(mut self, resources: &Keys, ahead: usize) -> Self {
-        (self.0.resources, self.0.ahead, self.0.own) = (Some(resources.clone()), ahead, false);
+        (self.0.resources, self.0.ahead, self.0.own) = (Some(resources.into()), ahead, false);
         self
     }
 
@@ -139,10 +140,14 @@ impl Error {
         Self::text(ErrorKind::System, text)
     }
 
-    pub(crate) fn lost(loss: Loss, resources: &Keys, masters: Vec<MasterAnswer>) -> Self {
+    pub(crate) fn lost(
+        loss: Loss,
+        resources: impl Into<Resources>,
+        masters: Vec<MasterAnswer>,
+    ) -> Self {
         Self::new(
             ErrorKind::Lost,
-            Some(resources.clone()),
+            Some(resources.into()),
             masters,
             Cause::Loss(loss),
         )
@@ -151,7 +156,7 @@ impl Error {
     /// A loss during work under the lock; `None` if only the release detected it.
     pub(crate) fn lost_during_work(
         loss: Option<Loss>,
-        resources: Option<Keys>,
+        resources: Option<Resources>,
         masters: Vec<MasterAnswer>,
     ) -> Self {
         let on_release = || Cause::Text("the loss was detected on release".into());
@@ -172,7 +177,7 @@ impl Error {
     /// An owner requested a lost lock again before dropping all its guards.
     pub(crate) fn lost_by_owner(loss: Loss, resources: &Keys) -> Self {
         let cause = Cause::LossOfOwner(loss);
-        Self::new(ErrorKind::Lost, Some(resources.clone()), Vec::new(), cause)
+        Self::new(ErrorKind::Lost, Some(resources.into()), Vec::new(), cause)
     }
 
     /// A connection error that concerns no particular resource.
@@ -228,7 +233,7 @@ impl Error {
 
     fn new(
         kind: ErrorKind,
-        resources: Option<Keys>,
+        resources: Option<Resources>,
         masters: Vec<MasterAnswer>,
         cause: Cause,
     ) -> Self {

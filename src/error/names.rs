@@ -9,18 +9,63 @@ const SHOWN_NAME: usize = 80;
 /// Displays one resource name.
 pub(super) struct Name<'a>(pub(super) &'a [u8]);
 
+/// What an error or an event is about.
+#[derive(Clone, Debug)]
+pub(crate) enum Resources {
+    Named(Keys),
+    /// PostgreSQL's `7` or `7, 42`, which is another lock than the name with that text.
+    #[cfg(feature = "postgres")]
+    AdvisoryKey(crate::master::Key),
+}
+
+impl Resources {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Named(names) => names.len(),
+            #[cfg(feature = "postgres")]
+            Self::AdvisoryKey(_) => 1,
+        }
+    }
+
+    /// The first name, or the numbers as text.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn first(&self) -> &[u8] {
+        match self {
+            Self::Named(names) => names.first(),
+            Self::AdvisoryKey(numbers) => numbers,
+        }
+    }
+}
+
+impl From<Keys> for Resources {
+    fn from(names: Keys) -> Self {
+        Self::Named(names)
+    }
+}
+
+impl From<&Keys> for Resources {
+    fn from(names: &Keys) -> Self {
+        Self::Named(names.clone())
+    }
+}
+
 /// Displays a lock's resource, or a summary of its set.
-pub(crate) struct Names<'a>(pub(crate) Option<&'a Keys>);
+pub(crate) struct Names<'a>(pub(crate) Option<&'a Resources>);
 
 impl fmt::Display for Names<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             None => f.write_str("the resource"),
-            Some(Keys::One(name)) => Name(name).fmt(f),
-            Some(all @ Keys::Set(_)) => {
+            Some(Resources::Named(Keys::One(name))) => Name(name).fmt(f),
+            Some(Resources::Named(all @ Keys::Set(_))) => {
                 let more = all.len().saturating_sub(1);
                 write!(f, "the set of {} and {more} more", Name(all.first()))
             }
+            #[cfg(feature = "postgres")]
+            Some(Resources::AdvisoryKey(numbers)) => match numbers.contains(&b',') {
+                true => write!(f, "advisory key ({})", numbers.escape_ascii()),
+                false => write!(f, "advisory key {}", numbers.escape_ascii()),
+            },
         }
     }
 }
@@ -56,7 +101,7 @@ mod tests {
     fn names_are_quoted_escaped_and_cut() {
         let key = |bytes: &[u8]| Key::from(bytes);
         let check = |keys: Vec<Key>, expected: &str| {
-            assert_eq!(Names(Some(&Keys::of(keys))).to_string(), expected);
+            assert_eq!(Names(Some(&Keys::of(keys).into())).to_string(), expected);
         };
         check(vec![key(b"a b")], "\"a b\"");
         check(vec![key(b"\xff\n")], "\"\\xff\\n\"");

@@ -130,7 +130,7 @@ impl Held {
 
     /// The error of work that ran under this lock.
     pub(crate) fn explain<T>(&self, error: RunError<T>) -> Error {
-        error.into_error(Some(self.names().clone()), self.last_answers())
+        error.into_error(Some(self.names().into()), self.last_answers())
     }
 
     pub(super) fn names(&self) -> &Keys {

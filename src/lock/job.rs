@@ -13,6 +13,7 @@ use super::request::Lock;
 use super::run::RunError;
 use crate::answer::Answer;
 use crate::engine::{Core, period_replies};
+use crate::error::names::Resources;
 use crate::error::{Error, ErrorKind};
 use crate::master::{Fault, FaultKind, Key, Keys};
 use crate::quorum::{PeriodCheck, PeriodReply, PeriodVerdict};
@@ -303,8 +304,8 @@ impl JobGuard for Guard {
         self.complete_period(period).await
     }
 
-    fn names(&self) -> Keys {
-        self.view.names().clone()
+    fn names(&self) -> Resources {
+        self.view.names().into()
     }
 
     fn explain<T>(&self, error: RunError<T>) -> Error {

@@ -6,7 +6,7 @@ use super::job::{Job, PeriodRun};
 use super::period::{Period, PeriodState};
 use super::run::{RunError, RunGuard, run_while_held};
 use crate::error::Error;
-use crate::master::Keys;
+use crate::error::names::Resources;
 
 /// What the steps need from a guard. The first two methods are those of [`Guard`](crate::Guard).
 pub(crate) trait JobGuard: RunGuard {
@@ -18,7 +18,7 @@ pub(crate) trait JobGuard: RunGuard {
     fn complete_period(&self, period: Period) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// The resources, for an error.
-    fn names(&self) -> Keys;
+    fn names(&self) -> Resources;
 
     /// Adds the resources and the servers' last answers to a loss.
     fn explain<T>(&self, error: RunError<T>) -> Error;

@@ -5,7 +5,7 @@ use super::held::Held;
 use super::request::Lock;
 use crate::answer::MasterAnswer;
 use crate::error::Error;
-use crate::master::Keys;
+use crate::error::names::Resources;
 use crate::quorum::Loss;
 use std::error::Error as StdError;
 use std::fmt;
@@ -13,7 +13,7 @@ use std::fmt;
 tokio::task_local! {
     /// The lock whose [`RunError`] is being converted to the work's error type. Programs construct
     /// and destructure `RunError::Lost`, so it cannot gain a field for that.
-    static CONVERTING: Keys;
+    static CONVERTING: Resources;
 }
 
 /// The error of [`Lock::run`], which keeps the output of work that finished despite a loss.
@@ -68,7 +68,11 @@ impl<T> RunError<T> {
     }
 
     /// Drops the output. A loss gets the lock's `resources` and the `masters`' last answers.
-    pub(crate) fn into_error(self, resources: Option<Keys>, masters: Vec<MasterAnswer>) -> Error {
+    pub(crate) fn into_error(
+        self,
+        resources: Option<Resources>,
+        masters: Vec<MasterAnswer>,
+    ) -> Error {
         match self {
             Self::NotAcquired(error) => error,
             Self::Lost { loss, output } => Error::lost_during_work(loss, resources, masters)
@@ -77,13 +81,13 @@ impl<T> RunError<T> {
     }
 
     /// Converts to the work's error type. If that is or wraps an [`Error`], it names `resources`.
-    pub(crate) fn convert<E: From<Self>>(self, resources: Keys) -> E {
+    pub(crate) fn convert<E: From<Self>>(self, resources: Resources) -> E {
         CONVERTING.sync_scope(resources, || self.into())
     }
 
     /// Merges the work's error and the lock's. The work's takes precedence.
     pub(crate) fn flatten<E>(
-        resources: Keys,
+        resources: impl Into<Resources>,
         outcome: Result<Result<T, E>, RunError<Result<T, E>>>,
     ) -> Result<T, E>
     where
@@ -94,7 +98,7 @@ impl<T> RunError<T> {
             Err(RunError::NotAcquired(error)) => Err(Self::NotAcquired(error).into()),
             Err(RunError::Lost { loss, output }) => {
                 let output = output.transpose()?;
-                Err(Self::Lost { loss, output }.convert(resources))
+                Err(Self::Lost { loss, output }.convert(resources.into()))
             }
         }
     }
@@ -136,7 +140,7 @@ impl<T> StdError for RunError<T> {
 /// Drops the output.
 impl<T> From<RunError<T>> for Error {
     fn from(error: RunError<T>) -> Self {
-        error.into_error(CONVERTING.try_with(Keys::clone).ok(), Vec::new())
+        error.into_error(CONVERTING.try_with(Resources::clone).ok(), Vec::new())
     }
 }
 

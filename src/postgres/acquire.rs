@@ -12,9 +12,10 @@ use super::places::{Place, Successor};
 use super::pool::{FirstTry, Pool};
 use super::session::RESPONSE_TIMEOUT;
 use crate::answer::Answer;
+use crate::error::names::Resources;
 use crate::error::{Blocker, Error};
 use crate::lock::OnRefusal;
-use crate::master::{Fault, FaultKind, Keys};
+use crate::master::{Fault, FaultKind};
 use crate::quorum::{AcquireOutcome, BadInput, Drift, Lease, Moment, Retry};
 use crate::sys::{clock, random};
 use crate::telemetry::{AcquireTrace, Votes, long_wait};
@@ -82,8 +83,13 @@ pub(super) struct Request {
 
 impl Request {
     pub(super) async fn acquire(self) -> Result<Guard, Error> {
-        let resource = Keys::One(self.key.resource());
-        let mut trace = AcquireTrace::begin(&self.pool.telemetry, &resource, self.ttl, self.fenced);
+        let resource = self.key.resources();
+        let mut trace = AcquireTrace::begin(
+            &self.pool.telemetry,
+            resource.clone(),
+            self.ttl,
+            self.fenced,
+        );
         let result = async {
             let caller = match &self.caller {
                 Some(caller) => caller.clone(),
@@ -128,7 +134,7 @@ struct Acquisition<'a> {
     pool: &'a Arc<Pool>,
     pending: Pending<'a>,
     trace: &'a mut AcquireTrace,
-    resource: Keys,
+    resource: Resources,
     key: ServerKey,
     lease: Lease,
     began: Moment,
@@ -155,7 +161,7 @@ impl<'a> Acquisition<'a> {
     fn new(
         request: &'a Request,
         caller: Caller,
-        resource: Keys,
+        resource: Resources,
         trace: &'a mut AcquireTrace,
     ) -> Result<Self, Error> {
         request.pool.check_open()?;
@@ -543,7 +549,11 @@ async fn warn_of_nested_read(request: &Request, id: LockId, first: Answer) -> In
         let latest = published.as_ref().map_or(&first, |(_, answer)| answer);
         if matches!(latest, Answer::Denied) && pool.registry.reads(id) {
             #[cfg(feature = "tracing")]
-            tracing::warn!(target: "quorumlock", "still waiting for \"{}\": {NESTED_READ}", request.key);
+            tracing::warn!(
+                target: "quorumlock",
+                "still waiting for {}: {NESTED_READ}",
+                crate::error::names::Names(Some(&request.key.resources()))
+            );
             return pending().await;
         }
     }

@@ -5,7 +5,7 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::guarded::Proof;
 use crate::lock::{Released, RunGuard};
-use crate::master::{Keys, Text};
+use crate::master::Text;
 use crate::quorum::{Fence, Loss};
 use std::fmt;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ pub struct Guard {
 /// Cheap to clone, `Send`, `Sync` and `'static`. Dropping it does not release.
 #[derive(Clone)]
 pub struct Held {
-    state: Arc<LockState>,
+    pub(super) state: Arc<LockState>,
 }
 
 impl Guard {
     /// The name that is locked, or its numbers as text.
     pub fn resource(&self) -> &[u8] {
-        &self.state.resource
+        self.state.resources.first()
     }
 
     /// The random owner token that identifies this acquisition.
@@ -128,14 +128,14 @@ impl Guard {
     }
 
     async fn release_inner(&self) -> Result<Released, Error> {
-        let keys = || Keys::One(Arc::clone(&self.state.resource));
         let pool = &self.state.pool;
+        let resources = &self.state.resources;
         if pool.is_forked() {
-            return Err(Error::lost(Loss::Forked, &keys(), Vec::new()));
+            return Err(Error::lost(Loss::Forked, resources.clone(), Vec::new()));
         }
         self.state.begin_release();
         let result = self.state.released.wait().await.clone();
-        result.map_err(|fault| pool.error(&keys(), Answer::Failed(fault)))
+        result.map_err(|fault| pool.error(resources, Answer::Failed(fault)))
     }
 }
 
@@ -156,7 +156,7 @@ impl RunGuard for Guard {
 impl Held {
     /// The name that is locked, or its numbers as text.
     pub fn resource(&self) -> &[u8] {
-        &self.state.resource
+        self.state.resources.first()
     }
 
     /// As [`Guard::token`].
@@ -230,11 +230,7 @@ impl Held {
     /// As [`Guard::proof`].
     pub fn proof(&self) -> Option<Proof> {
         let fence = self.state.fence?;
-        Some(Proof::new(
-            &self.state.resource,
-            fence,
-            self.state.token.clone(),
-        ))
+        Some(Proof::new(self.resource(), fence, self.state.token.clone()))
     }
 }
 
@@ -260,7 +256,7 @@ impl fmt::Debug for Held {
 
 fn describe(name: &str, state: &LockState, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.debug_struct(name)
-        .field("resource", &Text(&state.resource))
+        .field("resource", &Text(state.resources.first()))
         .field("token", &state.token.as_str())
         .field("remaining", &state.remaining())
         .finish()

@@ -4,6 +4,8 @@
 //! of unsalted HKDF-SHA256. The name also becomes the session's `application_name`, which makes
 //! holders identifiable and collisions detectable.
 
+use crate::error::names::Resources;
+use crate::master::Keys;
 use crate::quorum::{BadInput, bounded_name, check_key};
 use hkdf::Hkdf;
 use sha2::Sha256;
@@ -57,11 +59,13 @@ impl Key {
         }
     }
 
-    /// The name, or the numbers as text.
-    pub(super) fn resource(&self) -> Arc<[u8]> {
+    /// The key as errors and events have it.
+    pub(super) fn resources(&self) -> Resources {
         match &self.0 {
-            Repr::Name(name) => Arc::clone(name),
-            Repr::Number(_) | Repr::Pair(..) => self.to_string().into_bytes().into(),
+            Repr::Name(name) => Keys::One(Arc::clone(name)).into(),
+            Repr::Number(_) | Repr::Pair(..) => {
+                Resources::AdvisoryKey(self.to_string().into_bytes().into())
+            }
         }
     }
 

@@ -8,7 +8,6 @@ use super::periods::Lookups;
 use super::pool::Pool;
 use crate::error::Error;
 use crate::lock::{OnRefusal, RunError, run_under};
-use crate::master::Keys;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -157,7 +156,7 @@ impl Lock {
         let guard = self.acquire().await?;
         let outcome = run_under(&guard, || work(guard.held())).await;
         outcome.map_err(|error| {
-            let resource = Keys::One(Arc::clone(&guard.state.resource));
+            let resource = guard.state.resources.clone();
             error.into_error(Some(resource), guard.state.last_answers())
         })
     }
@@ -195,7 +194,7 @@ impl Lock {
         E: From<RunError<T>>,
     {
         let guard = self.acquire().await.map_err(RunError::NotAcquired)?;
-        let resource = Keys::One(Arc::clone(&guard.state.resource));
+        let resource = guard.state.resources.clone();
         RunError::flatten(resource, run_under(&guard, || work(guard.held())).await)
     }
 }

@@ -12,8 +12,9 @@ use super::pool::{Pool, TICK};
 use super::session::{RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
+use crate::error::names::Resources;
 use crate::lock::Released;
-use crate::master::{Fault, FaultKind, Keys};
+use crate::master::{Fault, FaultKind};
 use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, ReleaseOutcome, Token};
 use crate::sys::clock;
 use crate::telemetry::{By, HoldTrace};
@@ -31,7 +32,7 @@ pub(super) struct LockState {
     pub(super) caller: Caller,
     pub(super) id: LockId,
     pub(super) shared: bool,
-    pub(super) resource: Arc<[u8]>,
+    pub(super) resources: Resources,
     pub(super) token: Token,
     pub(super) fence: Option<Fence>,
     pub(super) lease: Lease,
@@ -109,8 +110,11 @@ impl LockState {
     }
 
     pub(super) fn loss_error(&self) -> Option<Error> {
-        let resource = Keys::One(Arc::clone(&self.resource));
-        Some(Error::lost(self.loss()?, &resource, self.last_answers()))
+        Some(Error::lost(
+            self.loss()?,
+            self.resources.clone(),
+            self.last_answers(),
+        ))
     }
 
     pub(super) async fn lost(&self) -> Loss {

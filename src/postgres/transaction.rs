@@ -8,7 +8,6 @@ use super::key::Key;
 use super::primary::on_primary;
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
-use crate::master::Keys;
 use std::sync::Arc;
 use tokio_postgres::Transaction;
 use tokio_postgres::error::{DbError, Severity, SqlState};
@@ -120,7 +119,6 @@ impl TransactionLock<'_> {
         };
         let address = Arc::from("the transaction's server");
         let answer = MasterAnswer::lone(&address, answer);
-        Error::of_masters(kind, &Keys::One(self.key.resource()), vec![answer])
-            .with_sqlstate(sqlstate)
+        Error::of_masters(kind, self.key.resources(), vec![answer]).with_sqlstate(sqlstate)
     }
 }

@@ -4,8 +4,8 @@ use super::event::{Completion, Event, Level, Votes};
 #[cfg(feature = "tracing")]
 use super::trace::OpenSpan;
 use super::{HoldTrace, Telemetry};
+use crate::error::names::Resources;
 use crate::error::{Error, ErrorKind};
-use crate::master::Keys;
 use crate::quorum::{AcquireOutcome, Moment};
 use crate::sys::clock;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(crate) fn long_wait(ttl: Duration) -> Duration {
 /// An acquisition in progress. Dropping it without a result reports a cancelled acquisition.
 pub(crate) struct AcquireTrace {
     telemetry: Arc<Telemetry>,
-    names: Keys,
+    names: Resources,
     began: Moment,
     attempts: u32,
     completion: Completion,
@@ -39,10 +39,11 @@ impl AcquireTrace {
     )]
     pub(crate) fn begin(
         telemetry: &Arc<Telemetry>,
-        names: &Keys,
+        names: impl Into<Resources>,
         ttl: Duration,
         fenced: bool,
     ) -> Self {
+        let names = names.into();
         let muted = cfg!(any(feature = "tracing", feature = "metrics"))
             && crate::sys::process::id() != telemetry.process;
         Self {
@@ -50,10 +51,10 @@ impl AcquireTrace {
             span: if muted || !telemetry.queue.has_room_for_spans() {
                 OpenSpan::none()
             } else {
-                OpenSpan::acquire(names, ttl, fenced, telemetry.queue.masters())
+                OpenSpan::acquire(&names, ttl, fenced, telemetry.queue.masters())
             },
             telemetry: Arc::clone(telemetry),
-            names: names.clone(),
+            names,
             began: clock::now(),
             attempts: 0,
             completion: Completion::Dropped,

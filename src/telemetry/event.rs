@@ -1,8 +1,9 @@
 //! Telemetry events as plain data. No application code runs until they are emitted.
 
 use crate::answer::{Answer, MasterAnswer};
+use crate::error::names::Resources;
 use crate::error::{Error, ErrorKind};
-use crate::master::{Fault, Keys};
+use crate::master::Fault;
 use crate::quorum::{AcquireOutcome, ExtendOutcome, Loss, Members, ReleaseOutcome};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub(crate) enum By {
 /// The held lock that an event is about.
 #[derive(Clone, Debug)]
 pub(super) struct Subject {
-    pub(super) names: Keys,
+    pub(super) names: Resources,
     /// Correlates the events of one lock.
     pub(super) lock: u64,
 }
@@ -122,7 +123,7 @@ pub(super) fn name_of(variant: &dyn std::fmt::Debug) -> String {
 pub(super) enum Event {
     /// One attempt of an acquisition was decided.
     Attempt {
-        names: Keys,
+        names: Resources,
         number: u32,
         outcome: AcquireOutcome,
         votes: Votes,
@@ -135,7 +136,7 @@ pub(super) enum Event {
     },
     /// An acquisition finished.
     Completion {
-        names: Keys,
+        names: Resources,
         completion: Completion,
         attempts: u32,
         waited: Duration,
@@ -144,14 +145,14 @@ pub(super) enum Event {
     },
     /// Possible self-deadlock: an acquisition has waited one TTL for a lock of the same handle.
     SelfWait {
-        names: Keys,
+        names: Resources,
         waited: Duration,
         #[cfg(feature = "tracing")]
         parent: super::trace::ParentSpan,
     },
     /// An acquisition is still waiting, for the reason in its latest refusal if it has one.
     LongWait {
-        names: Keys,
+        names: Resources,
         waited: Duration,
         refusal: Option<Error>,
         #[cfg(feature = "tracing")]

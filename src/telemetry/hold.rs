@@ -3,7 +3,7 @@
 use super::Telemetry;
 use super::event::{By, Event, Level, Subject};
 use crate::answer::MasterAnswer;
-use crate::master::Keys;
+use crate::error::names::Resources;
 use crate::quorum::{ExtendOutcome, Loss, Moment, ReleaseOutcome};
 use crate::sys::clock;
 use std::sync::Arc;
@@ -26,11 +26,18 @@ pub(crate) struct HoldTrace {
 }
 
 impl HoldTrace {
-    pub(crate) fn new(telemetry: &Arc<Telemetry>, names: Keys, now: Moment) -> Self {
+    pub(crate) fn new(
+        telemetry: &Arc<Telemetry>,
+        names: impl Into<Resources>,
+        now: Moment,
+    ) -> Self {
         let lock = telemetry.next_lock_id.fetch_add(1, Relaxed);
         Self {
             telemetry: Arc::clone(telemetry),
-            subject: Subject { names, lock },
+            subject: Subject {
+                names: names.into(),
+                lock,
+            },
             began: now,
             phase: AtomicU8::new(NEW),
         }

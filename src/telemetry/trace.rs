@@ -5,8 +5,8 @@
 use super::event::{Completion, Event, Level, Votes, answer_label, attempt_label, by_label};
 use crate::answer::MasterAnswer;
 use crate::error::Error;
-use crate::error::names::Names;
-use crate::master::{Fault, Keys};
+use crate::error::names::{Names, Resources};
+use crate::master::Fault;
 use crate::quorum::{ExtendOutcome, quorum_of};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -46,7 +46,7 @@ impl OpenSpan {
     }
 
     /// Opens a child of the caller's current span, before any request is sent.
-    pub(super) fn acquire(names: &Keys, ttl: Duration, fenced: bool, masters: usize) -> Self {
+    pub(super) fn acquire(names: &Resources, ttl: Duration, fenced: bool, masters: usize) -> Self {
         let open = || {
             info_span!(
                 target: TARGET,
@@ -207,7 +207,7 @@ fn acquisition(event: &Event, parent: Option<Id>) {
     }
 }
 
-fn self_wait(names: &Keys, waited: Duration, parent: Option<Id>) {
+fn self_wait(names: &Resources, waited: Duration, parent: Option<Id>) {
     warn!(
         target: TARGET,
         parent: parent,
@@ -217,7 +217,7 @@ fn self_wait(names: &Keys, waited: Duration, parent: Option<Id>) {
     );
 }
 
-fn long_wait(names: &Keys, waited: Duration, refusal: Option<&Error>, parent: Option<Id>) {
+fn long_wait(names: &Resources, waited: Duration, refusal: Option<&Error>, parent: Option<Id>) {
     let (resource, waited_ms) = (Names(Some(names)), millis(waited));
     let reason = refusal.map(|error| error.to_string().replace("\n  ", "; "));
     warn!(target: TARGET, parent: parent, %resource, waited_ms, reason, "still waiting");

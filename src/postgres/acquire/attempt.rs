@@ -338,7 +338,7 @@ impl Acquisition<'_> {
             caller: self.pending.caller.clone(),
             id: self.key.id,
             shared: request.shared,
-            resource: request.key.resource(),
+            resources: self.resource.clone(),
             token: random::token(),
             fence,
             lease,

@@ -12,13 +12,12 @@ pub(super) use lookup::Lookups;
 use super::guard::{Guard, Held};
 use super::request::Lock;
 use crate::error::Error;
+use crate::error::names::Resources;
 use crate::lock::{
     Job, JobGuard, Period, PeriodRun, PeriodState, RunError, check_job, run_job, try_run_job,
 };
-use crate::master::Keys;
 use crate::quorum::{Kind, Options};
 use record::{Record, lost_error};
-use std::sync::Arc;
 use std::time::SystemTime;
 
 /// # Once per period
@@ -180,8 +179,8 @@ impl JobGuard for Guard {
         self.complete_period(period).await
     }
 
-    fn names(&self) -> Keys {
-        Keys::One(Arc::clone(&self.state.resource))
+    fn names(&self) -> Resources {
+        self.state.resources.clone()
     }
 
     fn explain<T>(&self, error: RunError<T>) -> Error {

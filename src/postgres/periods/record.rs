@@ -10,7 +10,7 @@ use super::table::{self, Survey, TABLE};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::lock::{Period, PeriodState};
-use crate::master::{Fault, FaultKind, Keys};
+use crate::master::{Fault, FaultKind};
 use crate::postgres::commit::commit;
 use crate::postgres::fault::from_postgres;
 use crate::postgres::session::Session;
@@ -224,8 +224,7 @@ impl Record {
         };
 
         let answer = MasterAnswer::lone(&state.pool.address, Answer::Failed(fault));
-        let resource = Keys::One(Arc::clone(&state.resource));
-        let error = |kind| Error::of_masters(kind, &resource, vec![answer]);
+        let error = |kind| Error::of_masters(kind, state.resources.clone(), vec![answer]);
         match misconfiguration {
             Some(remedy) => error(ErrorKind::BadConfiguration)
                 .because(&remedy)
@@ -238,6 +237,5 @@ impl Record {
 /// The error for a lock that was lost or released.
 pub(super) fn lost_error(state: &LockState) -> Error {
     let loss = state.loss().unwrap_or(Loss::LetGo);
-    let resource = Keys::One(Arc::clone(&state.resource));
-    Error::lost(loss, &resource, state.last_answers())
+    Error::lost(loss, state.resources.clone(), state.last_answers())
 }

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use quorumlock::postgres::{Holder, Key};
+use quorumlock::postgres::{Holder, Key, Locks};
 use quorumlock::{Answer as Reply, Error, Fault, FaultKind};
 use serde_json::{Map, Value, json};
 
@@ -10,7 +10,7 @@ use crate::args::Status;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::locks::{ONLY_ONE, server};
-use crate::render::Answer;
+use crate::render::{self, Answer};
 use crate::sanitize::redact;
 use crate::settings::Settings;
 use crate::{dates, names, settings};
@@ -53,6 +53,10 @@ pub(crate) async fn holders(
             },
         };
 
+        if verdict == "free" {
+            warn_of_advisory_key(&locks, &resource).await;
+        }
+
         let last_period = locks.last_period(Key::from(&*resource)).await;
         let name = names::show(&resource);
         texts.push(format!("{name}: {text}{}", describe_period(&last_period)));
@@ -63,6 +67,30 @@ pub(crate) async fn holders(
         json: Some(json!({"resources": values})),
         ..Answer::only(exit)
     })
+}
+
+/// An operator may have taken the name from a message about an advisory key, which is another lock.
+async fn warn_of_advisory_key(locks: &Locks, name: &[u8]) {
+    let Some(key) = str::from_utf8(name).ok().and_then(advisory_key) else {
+        return;
+    };
+    let holders = locks.holders(&key).await.unwrap_or_default();
+    if !holders.is_empty() {
+        render::warn(&format!(
+            "{} was read as a name; the advisory key {key} is another lock, and is {}",
+            names::show(name),
+            describe_holders(&holders)
+        ));
+    }
+}
+
+/// Parses `7`, `7, 42` or `(7, 42)`.
+fn advisory_key(text: &str) -> Option<Key> {
+    let Some((first, second)) = text.trim_matches(['(', ')']).split_once(',') else {
+        return text.parse::<i64>().ok().map(Key::from);
+    };
+    let pair: (i32, i32) = (first.parse().ok()?, second.trim().parse().ok()?);
+    Some(pair.into())
 }
 
 fn fault_of(error: &Error) -> Option<&Fault> {

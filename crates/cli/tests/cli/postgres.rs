@@ -273,3 +273,26 @@ fn a_pooler_that_repeats_startup_options_is_warned_of_once() {
     let warnings = said.expect(0).err.matches("is a connection pooler");
     assert_eq!(warnings.count(), 1, "{said:?}");
 }
+
+#[test]
+#[ignore = "needs postgres"]
+fn status_warns_if_a_free_name_spells_an_advisory_key_that_is_held() {
+    let database = Postgres::shared().database();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let _guards = runtime.unwrap().block_on(async {
+        let locks = quorumlock::postgres::Locks::connect(database.url())
+            .await
+            .unwrap();
+        let number = locks.lock(8_675_309).acquire().await.unwrap();
+        (number, locks.lock((7, 42)).acquire().await.unwrap())
+    });
+
+    for (name, is_warned) in [("8675309", true), ("(7, 42)", true), ("7", false)] {
+        let said = output(on(&database), ["status", name]);
+        assert!(said.expect(0).out.contains(": free"), "{said:?}");
+        let warning = "is another lock, and is held by session";
+        assert_eq!(said.err.contains(warning), is_warned, "{said:?}");
+    }
+}
