@@ -47,6 +47,8 @@
 // - A *turn* is the head of one of the handle's own queues for a lock (`queue.rs`). Only the request
 //   that has the turn asks the server, and those behind it may share its answer.
 
+#[doc(hidden)]
+pub mod __private;
 mod acquire;
 pub mod barriers;
 mod callers;

@@ -23,6 +23,7 @@ mod pool;
 mod poolers;
 mod refused;
 mod restarts;
+mod rotation;
 mod standby;
 mod steady;
 #[path = "../support/mod.rs"]

@@ -203,3 +203,22 @@ async fn postgres_logs_long_waits_unconfirmed_releases_and_outages() {
         ],
     );
 }
+
+#[cfg(feature = "postgres")]
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn postgres_counts_a_refused_first_login() {
+    let watch = watch().await;
+    let server = quorumlock_masters::Postgres::start();
+    let url = server.url().replace("postgres@", "nobody@");
+    quorumlock::postgres::Locks::connect(url).await.unwrap_err();
+
+    let address = server.address();
+    let series = format!("quorumlock_master_faults_total{{master={address},kind=connect}}");
+    let counted = || watch.metrics.sum(&series) == 1.0;
+    assert!(
+        eventually(SOON, counted).await,
+        "{:?}",
+        watch.metrics.series()
+    );
+}

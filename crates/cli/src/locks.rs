@@ -145,6 +145,9 @@ pub(crate) fn server(
     if let Some(timeout) = settings.explicit_connect_timeout() {
         builder = builder.connect_timeout(timeout);
     }
+    if let Some(file) = settings.credentials_file() {
+        builder = quorumlock::postgres::__private::reread_masters_file(builder, file.to_owned());
+    }
     #[cfg(not(feature = "tls"))]
     settings.certificates()?;
     #[cfg(feature = "tls")]

@@ -1,16 +1,14 @@
 //! Opens sessions, and refuses servers on which a session lock would be unsafe.
 
 use super::config::password_from_file;
+use super::credentials::Rotation;
 use super::pooler::{self, Verdict};
 use super::transport::{Handshake, Target, first_success};
 use super::worker::Worker;
 use crate::config::Credentials;
-use crate::config::credentials::CredentialsCache;
 use crate::host::blocking;
 use crate::master::{Fault, FaultKind};
-use crate::postgres::fault::{
-    bad_setting, describe, from_io, from_postgres, one_line, pooled, with_timeout,
-};
+use crate::postgres::fault::{bad_setting, describe, from_io, from_postgres, pooled, with_timeout};
 use crate::postgres::quarantine::Quarantine;
 use crate::postgres::session::{Path, RESPONSE_TIMEOUT, Session};
 use crate::sys::clock;
@@ -57,7 +55,7 @@ const HAS_PLPGSQL: &str = "SELECT has_language_privilege('plpgsql', 'USAGE')";
 pub(crate) struct Connector {
     pub(crate) config: Config,
     pub(crate) passfile: Option<PathBuf>,
-    pub(crate) credentials: Option<Arc<CredentialsCache>>,
+    pub(crate) credentials: Option<Rotation>,
     pub(crate) tls: Arc<dyn Handshake>,
     pub(crate) worker: Worker,
     pub(crate) quarantine: Quarantine,
@@ -74,32 +72,17 @@ impl Connector {
     }
 
     pub(crate) async fn connect(&self) -> Result<Session, Fault> {
-        let Some(cache) = &self.credentials else {
-            return self.connect_as(&Credentials::default()).await;
-        };
-        cache.refresh();
-        let cause = match cache.refreshed(self.timeout()).await {
-            Ok(credentials) => return self.connect_as(&credentials).await,
-            Err(cause) => Fault::with_detail(FaultKind::Credentials, one_line(&cause)),
-        };
-        // The provider's previous answer may still be valid.
-        match self
-            .connect_as(&cache.latest().ok_or_else(|| cause.clone())?)
-            .await
-        {
-            Err(fault) if fault.kind() == FaultKind::Auth => Err(cause),
-            result => result,
+        let connect_as = |login| self.connect_as(login);
+        match &self.credentials {
+            Some(rotation) => rotation.connect(self.timeout(), connect_as).await,
+            None => connect_as(Credentials::default()).await,
         }
     }
 
-    async fn connect_as(&self, login: &Credentials) -> Result<Session, Fault> {
+    async fn connect_as(&self, login: Credentials) -> Result<Session, Fault> {
         let targets = Target::all(&self.config).into_iter();
-        first_success(
-            targets
-                .map(|target| self.connect_to(target, login))
-                .collect(),
-        )
-        .await
+        let attempts = targets.map(|target| self.connect_to(target, &login));
+        first_success(attempts.collect()).await
     }
 
     fn timeout(&self) -> Duration {
@@ -174,10 +157,14 @@ impl Connector {
         if !target.is_tcp() {
             config.ssl_mode(SslMode::Disable);
         }
-        if let (Some(user), Some(password)) = (&login.username, &login.password) {
-            config.user(user).password(password);
+
+        if let Some(user) = login.username.as_ref().filter(|user| !user.is_empty()) {
+            config.user(user);
+        }
+        if let Some(password) = &login.password {
+            config.password(password);
         } else if config.get_password().is_none()
-            && let Some(password) = self.stored_password(target).await?
+            && let Some(password) = self.stored_password(&config, target).await?
         {
             config.password(password);
         }
@@ -185,12 +172,16 @@ impl Connector {
     }
 
     /// Reads the password file anew for each connection, so that passwords can rotate.
-    async fn stored_password(&self, target: &Target) -> Result<Option<String>, Fault> {
+    async fn stored_password(
+        &self,
+        config: &Config,
+        target: &Target,
+    ) -> Result<Option<String>, Fault> {
         let Some(path) = self.passfile.clone() else {
             return Ok(None);
         };
 
-        let (config, target) = (self.config.clone(), target.clone());
+        let (config, target) = (config.clone(), target.clone());
         let is_tcp = target.is_tcp();
         let find = move || {
             let user = config.get_user().map(str::to_owned);

@@ -3,6 +3,7 @@
 pub(super) mod config;
 pub(super) mod connect;
 pub(super) mod conninfo;
+pub(super) mod credentials;
 mod pooler;
 #[cfg(feature = "tls")]
 pub(super) mod revocation;

@@ -1,8 +1,8 @@
 //! libpq's environment variables and password file, against a real server.
 #![cfg(feature = "postgres")]
 
-use crate::support::{default_timeouts, output, run};
-use quorumlock_masters::Postgres;
+use crate::support::{JobOutput, Running, WAIT_LIMIT, bare, default_timeouts, output, run};
+use quorumlock_masters::{Postgres, eventually};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
@@ -106,4 +106,42 @@ fn a_url_with_several_hosts_is_one_server() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let hosts = format!(":s3cret@{},", silent.local_addr().unwrap());
     check(&database.url().replace('@', &hosts), &[], 0, "");
+}
+
+#[test]
+#[ignore = "needs postgres"]
+fn a_waiting_command_reads_a_rotated_password_from_its_masters_file() {
+    let server = Postgres::start();
+    let users = "CREATE USER app PASSWORD 'first'; CREATE DATABASE app";
+    server.sql(users).unwrap();
+    let rules = "host all app all md5\nhost all postgres all trust\n";
+    fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
+    server.restart();
+
+    // The URL names no database, which a credentials provider would need.
+    let url = |password| format!("postgres://app:{password}@{}", server.address());
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("masters");
+    fs::write(&file, url("first")).unwrap();
+
+    let job_output = JobOutput::new(folder.path(), "holder");
+    let holder = Running::start(
+        default_timeouts::on_urls(&[format!("postgres://postgres@{}/app", server.address())]),
+        run("job", &job_output.script("echo up; sleep 100")),
+    );
+    job_output.expect("up");
+    let mut command = bare();
+    command.env("QUORUMLOCK_MASTERS_FILE", &file);
+    let waiter = Running::start(command, run("job --wait 60s", &["true"]));
+    let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+    assert!(eventually(WAIT_LIMIT, || server.sql(waiting).unwrap() == "1"));
+
+    server.sql("ALTER USER app PASSWORD 'second'").unwrap();
+    fs::write(&file, url("second")).unwrap();
+    let terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'";
+    server.sql(terminate).unwrap();
+
+    holder.signal(rustix::process::Signal::TERM);
+    holder.end().expect(143);
+    waiter.end().expect(0);
 }

@@ -1,0 +1,121 @@
+//! Passwords that change while a handle is in use, and the samples of a refused one.
+
+use crate::support::{completes, secs};
+use quorumlock::config::Credentials;
+use quorumlock::postgres::{__private, Locks};
+use quorumlock::samples::Buffer;
+use quorumlock_masters::Postgres;
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// A server on which `app` has the password "first", and a function from a login to its URL.
+fn server_with_passwords() -> (Postgres, impl Fn(&str) -> String) {
+    let server = Postgres::start();
+    server.sql("CREATE USER app PASSWORD 'first'").unwrap();
+    // SCRAM would take an unoptimized client long for each login.
+    let rules = "host all postgres all trust\nhost all all all password\n";
+    fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
+    server.restart();
+
+    let url = server.url();
+    let url_of = move |login: &str| url.replace("postgres@", &format!("{login}@"));
+    (server, url_of)
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn each_new_connection_reads_the_masters_file() {
+    let (server, url) = server_with_passwords();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("masters");
+    let builder = Locks::builder(url("app:first")).keep_idle(Duration::ZERO);
+    let builder = __private::reread_masters_file(builder, file.clone());
+
+    // While the file is missing, the URL's login is used.
+    let locks = builder.connect().await.unwrap();
+    let held = locks.lock("held").try_acquire().await.unwrap();
+
+    // A refusal still ends a wait, and says what is wrong with the file.
+    server.sql("ALTER USER app PASSWORD 'second'").unwrap();
+    fs::write(&file, url("app:second") + "_other").unwrap();
+    let error = completes(locks.lock("job").acquire()).await.unwrap_err();
+    let text = error.to_string();
+    assert!(
+        text.contains("28P01") && text.contains("another server or database"),
+        "{text}"
+    );
+    assert!(!text.contains("second"), "{text}");
+
+    fs::write(&file, url("app:second")).unwrap();
+    drop(locks.lock("job").try_acquire().await.unwrap());
+
+    let next_user = "CREATE USER next PASSWORD 'third'; ALTER USER app NOLOGIN";
+    server.sql(next_user).unwrap();
+    fs::write(&file, url("next:third")).unwrap();
+    drop(locks.lock("other").try_acquire().await.unwrap());
+    assert!(held.is_held());
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_provider_that_blocks_is_awaited_only_after_a_refusal() {
+    let (server, url) = server_with_passwords();
+    let (vault, secret) = watch::channel(Some("first"));
+    let builder = Locks::builder(url("app")).credentials(move |_| {
+        let mut secret = secret.clone();
+        async move {
+            let password = secret.wait_for(Option::is_some).await?.unwrap();
+            Ok(Credentials::new("", password))
+        }
+    });
+    let locks = builder.connect_timeout(secs(600)).connect().await.unwrap();
+    let held = locks.lock("held").try_acquire().await.unwrap();
+
+    vault.send_replace(None);
+    let request = |_| locks.lock("job").try_acquire();
+    let tries: JoinSet<_> = (0..1_000).map(request).collect();
+    let results = completes(tries.join_all()).await;
+    assert_eq!(results.iter().flatten().count(), 1);
+
+    // One of these may find an idle session, but not all.
+    server.sql("ALTER USER app PASSWORD 'second'").unwrap();
+    let tries: JoinSet<_> = (0..12).map(|key| locks.lock(key).try_acquire()).collect();
+    let is_refused = || server.log().contains("password authentication failed");
+    assert!(crate::support::eventually(secs(20), is_refused).await);
+    vault.send_replace(Some("second"));
+    assert!(completes(tries.join_all()).await.iter().all(Result::is_ok));
+    assert!(held.is_held());
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_wrong_password_has_the_samples_of_a_failed_acquisition() {
+    let (server, url) = server_with_passwords();
+    let buffer = Arc::new(Buffer::default());
+    buffer.start();
+
+    for url in [url("app:wrong"), url("app:first") + "?unknown=1"] {
+        let builder = __private::keep_samples_in(Locks::builder(url), Arc::clone(&buffer));
+        let error = builder.connect().await.unwrap_err();
+        __private::count_failed_acquisition(Arc::clone(&buffer), &error);
+    }
+
+    let counters = buffer.take().into_iter().filter(|series| series.count > 0);
+    let mut counted = Vec::from_iter(counters.map(|series| {
+        let labels = series.labels.join(" ");
+        let labels = labels.replace(&server.address().to_string(), "SERVER");
+        format!("{} {labels}: {}", series.metric.name, series.count)
+    }));
+    counted.sort();
+    let expected = [
+        "quorumlock_acquisitions_total unreachable: 1",
+        "quorumlock_attempts_total refused: 1",
+        "quorumlock_faults_total SERVER auth: 1",
+        "quorumlock_master_faults_total SERVER connect: 1",
+        "quorumlock_votes_total SERVER failed: 1",
+    ];
+    assert_eq!(counted, expected);
+}
