@@ -110,7 +110,7 @@ impl Run {
         self.requests.send(link, command, Replay::Always);
     }
 
-    /// Tells the ticket how many waiters are `ahead` of it on `master`.
+    /// Tells the ticket whether a waiter is `ahead` of it on `master`.
     fn post(&self, master: usize, ahead: Option<i64>, cx: &Context) {
         let Some((update, chosen)) = &self.queue else {
             return;

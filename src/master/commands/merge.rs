@@ -2,7 +2,8 @@
 //!
 //! `lua/batch.lua` wraps the script in a loop. KEYS: those of each call. ARGV: those of each call,
 //! then the number of calls. It returns a result or an error per call. What precedes an empty line
-//! in a script runs once per batch, and a line `finish()` moves to the end of the batch.
+//! in a script runs once per batch, and a line `finish()` moves to the end of the batch. In a script
+//! with comments, `compact.rs` says what becomes that empty line.
 //!
 //! Invariant: an error in one call does not stop the others. So if the batch fails as a whole, as it
 //! does when an ACL forbids any one of its keys, no call has run. A server that rejects the writes

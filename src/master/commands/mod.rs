@@ -1,5 +1,6 @@
 //! The commands and scripts that a master is sent, and their replies.
 
+mod compact;
 pub(crate) mod counters;
 pub(crate) mod entry;
 pub(crate) mod holder;

@@ -55,7 +55,7 @@ pub(crate) fn entry_id(handle: &str, several_holders: bool) -> String {
     format!("{handle}{}", if several_holders { "0" } else { "" })
 }
 
-/// The call of `queue.lua` that applies `change`. It returns the number of waiters ahead of `id`.
+/// The call of `queue.lua` that applies `change`. It returns 1 if a waiter is ahead of `id`, or 0.
 pub(crate) fn update(key: &[u8], id: &str, change: Change) -> Cmd {
     let mut cmd = Script::Queue.eval(once([b"quorumlock:queue:", key].concat()));
     cmd.arg(id).arg(channel(&turn_of(key, "")));

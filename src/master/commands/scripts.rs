@@ -1,14 +1,28 @@
 //! The Lua scripts in `lua/`, and their calling conventions.
 //!
 //! Scripts are sent as text with every call, so that none depends on the server's script cache.
-//! That is why they are documented here and not in their files. Each declares every key it touches.
+//! Short ones are sent as written, and documented only here. Those marked `compact` have comments,
+//! which `compact.rs` removes at compile time. Each script declares every key it touches.
 //! `counters.rs` explains the counters, floors and notes of fencing, and `merge.rs` how calls of one
 //! script share a command.
 
+use super::compact::Compact;
 use redis::Cmd;
 
+/// The text that is sent for a file in `lua/`.
+macro_rules! text_of {
+    ($file:literal) => {
+        include_str!(concat!("lua/", $file, ".lua"))
+    };
+    ($file:literal compact) => {{
+        const SOURCE: &str = text_of!($file);
+        const COMPACT: &Compact<{ SOURCE.len() }> = &Compact::new(SOURCE);
+        const { COMPACT.as_str() }
+    }};
+}
+
 macro_rules! scripts {
-    ($($(#[$doc:meta])* $name:ident = $file:literal,)*) => {
+    ($($(#[$doc:meta])* $name:ident = $file:literal $($form:ident)?,)*) => {
         /// One of the scripts that the client sends.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Script {
@@ -18,7 +32,7 @@ macro_rules! scripts {
         impl Script {
             pub(crate) fn text(self) -> &'static str {
                 match self {
-                    $(Self::$name => include_str!(concat!("lua/", $file, ".lua")),)*
+                    $(Self::$name => text_of!($file $($form)?),)*
                 }
             }
 
@@ -64,8 +78,8 @@ scripts! {
     DeleteAll = "delete_all",
     /// KEYS: queue. ARGV: id, channel prefix, lease, maximum length, and the time waited unless the
     /// caller leaves; then optionally how many waiters may share the lock. Notifies a new first in line.
-    /// Returns the number of waiters ahead of the caller or, if it leaves, the number that remain.
-    Queue = "queue",
+    /// Returns 1 if a waiter is ahead of the caller or, if it leaves, if one remains. Otherwise 0.
+    Queue = "queue" compact,
     /// KEYS: locks, then holder records. ARGV: token, and optionally the rest of a new record. Gives
     /// the token's record the expiry of its lock, or deletes it. Publishes creations and deletions.
     /// Returns the rest of a record that it has extended, if none was given; otherwise 1.
@@ -74,16 +88,7 @@ scripts! {
     /// whose existence denies the request. ARGV: token, TTL, `join`, `extend` or `leave`, the size limit,
     /// and optionally the key to publish for when the list becomes empty or ceases to be full. A join
     /// returns minus the number of readers, or nil; the others reply as `Extend` and `Delete`.
-    ///
-    /// A batch reads and writes each list once. Splitting it into entries would cost several times
-    /// as much as what `parse` keeps: the `text`, and a `tally` of its readers per expiry. An entry
-    /// that changes is noted in `cuts` by its position, and moves to `names`, with its new expiry or
-    /// `false` in `own`. A key that denies is `false` in `lists`. A first or only reader takes a shortcut.
-    ///
-    /// A server that is out of memory rejects only a script's first write, so the PEXPIRE lets a
-    /// listed reader extend and leave there. Redis 6.0 has no PXAT, and counts PX from the command
-    /// rather than from the script's start.
-    Readers = "readers",
+    Readers = "readers" compact,
     /// KEYS: record. ARGV: the period's start, how far that may be ahead of the server's clock, the
     /// lowest record that means this period, and any fourth value to record it. Returns 1 if it was
     /// recorded before, 0 if not, -1 if it is too far ahead.

@@ -6,6 +6,9 @@ use super::store::{Answer, ErrorReply, Store};
 use crate::master::commands::queue::ROOM;
 use redis::Value;
 
+/// A waiter's ID, and when it arrived and was last renewed.
+type Entry<'a> = (&'a str, u64, u64);
+
 /// Runs the script at `now`, in the server's milliseconds.
 pub(super) fn update(
     store: &mut Store,
@@ -26,17 +29,37 @@ pub(super) fn update(
     };
     let id = &*String::from_utf8_lossy(id);
     let text = String::from_utf8_lossy(store.get(key)?.unwrap_or_default()).into_owned();
+    let mut stored = Vec::from_iter(text.split(' ').filter_map(parse));
+    let is_live = |(_, _, renewed): &Entry<'_>| now.abs_diff(*renewed) < lease;
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+
+    // Behind a live first in line, a waiter renews only its own entry, and leaves expired ones. If
+    // there is no room for it, it writes nothing.
+    let is_behind = (stored.first()).is_some_and(|first| first.0 != id && is_live(first));
+    if let Some(waited) = waited.filter(|_| is_behind) {
+        if let Some((_, _, renewed)) = stored.iter_mut().find(|(other, ..)| *other == id) {
+            *renewed = now;
+            store.set(key, format(&stored).as_bytes(), Some(lease));
+            return Ok(Value::Int(1));
+        }
+
+        let is_older = |(_, arrived, _): &Entry<'_>| arrived.saturating_add(waited) <= now;
+        let is_full = stored.len() >= limit && stored.iter().all(is_live);
+        if is_full && stored.last().is_some_and(is_older) {
+            return Ok(Value::Int(1));
+        }
+    }
 
     // Drop expired entries. A newcomer goes behind the first in line and those who have waited longer.
     let mut queue = Vec::new();
     let mut place = None;
     let mut insert_at = 0;
     let mut since = None;
-    for entry @ (other, arrived, renewed) in text.split(' ').filter_map(parse) {
+    for entry @ (other, arrived, _) in stored {
         if other == id {
             place = Some(queue.len());
             since = Some(arrived);
-        } else if now.abs_diff(renewed) < lease {
+        } else if is_live(&entry) {
             queue.push(entry);
             if queue.len() == 1
                 || waited.is_some_and(|waited| arrived.saturating_add(waited) <= now)
@@ -46,7 +69,7 @@ pub(super) fn update(
         }
     }
 
-    // Without `waited`, the caller leaves, and the reply is the number of waiters that remain.
+    // Without `waited`, the caller leaves, and all that remain count as ahead of it.
     let place = waited.map_or(queue.len(), |_| place.unwrap_or(insert_at));
     if let Some(waited) = waited {
         queue.insert(
@@ -54,20 +77,13 @@ pub(super) fn update(
             (id, since.unwrap_or(now.saturating_sub(waited)), now),
         );
     }
-    queue.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
+    queue.truncate(limit);
 
     let Some((first, ..)) = queue.first() else {
         store.delete(key);
         return Ok(Value::Int(0));
     };
-    let entries = queue
-        .iter()
-        .map(|(id, arrived, renewed)| format!("{id}:{arrived}:{renewed}"));
-    store.set(
-        key,
-        entries.collect::<Vec<_>>().join(" ").as_bytes(),
-        Some(lease),
-    );
+    store.set(key, format(&queue).as_bytes(), Some(lease));
 
     // Wake a new first in line. The caller adds the channel's prefix to what is published.
     let turn_prefix = turn_prefix
@@ -86,10 +102,15 @@ pub(super) fn update(
         published.push(([turn_prefix, other.as_bytes()].concat(), ROOM.into()));
     }
 
-    Ok(Value::Int(i64::try_from(place).unwrap_or(i64::MAX)))
+    Ok(Value::Int(i64::from(place > 0)))
 }
 
-fn parse(entry: &str) -> Option<(&str, u64, u64)> {
+fn format(queue: &[Entry<'_>]) -> String {
+    let text = |(id, arrived, renewed): &Entry<'_>| format!("{id}:{arrived}:{renewed}");
+    Vec::from_iter(queue.iter().map(text)).join(" ")
+}
+
+fn parse(entry: &str) -> Option<Entry<'_>> {
     let (id, times) = entry.split_once(':')?;
     let (arrived, renewed) = times.split_once(':')?;
     Some((id, arrived.parse().ok()?, renewed.parse().ok()?))

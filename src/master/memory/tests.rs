@@ -3,13 +3,14 @@
 //! Both get the same seeded random commands; replies and data are compared after each. The
 //! in-memory clock is frozen here; `store.rs` tests expiry.
 
+mod queue;
+
 use super::super::{
     DeleteCommand, Endpoint, Key, Keys, Listed, NotifyMode, Primitive, Push, Script, ServerReport,
     Subscriber, ask, period_record, primitive_for, raise, restore, spread,
 };
-use super::{Answer, Memory, answer, wire};
+use super::{Answer, Memory, wire};
 use crate::master::commands::counters::{acquire_floored, floor_of, storage_of};
-use crate::master::commands::queue::{self, Change};
 use crate::master::merge;
 use crate::quorum::{Fence, Kind, Moment, Readers, ServerTime, Token};
 use quorumlock_masters::{CommandError, Reply, Server, Wire};
@@ -178,55 +179,6 @@ fn ask_server(wire: &mut Wire, words: &[Vec<u8>]) -> Reply {
 
 fn call(memory: &Memory, words: &[Vec<u8>]) -> Reply {
     reply_of(memory.lock().execute(memory, words))
-}
-
-/// The channels and payloads of the messages that a subscriber has received since the last call.
-fn received(subscriber: &mut Wire, publisher: &mut Wire) -> Vec<answer::Message> {
-    publisher.call(&["PUBLISH", "end", ""]).unwrap();
-    let next = || {
-        let Reply::Array(parts) = subscriber.receive().unwrap() else {
-            panic!("not a message");
-        };
-        let [name, text] = [2, 3].map(|index| parts[index].as_bytes().unwrap().to_vec());
-        (name != b"end").then_some((name, text))
-    };
-    std::iter::from_fn(next).collect()
-}
-
-#[test]
-fn the_queue_orders_and_wakes_waiters_as_on_a_real_server() {
-    let server = Server::start();
-    let connect = || Wire::connect(server.address(), Duration::from_secs(10)).unwrap();
-    let (mut wire, mut subscriber) = (connect(), connect());
-    subscriber.call(&["PSUBSCRIBE", "*"]).unwrap();
-    let memory = Memory::new(1, || Moment::ZERO);
-    let state = &mut *memory.lock();
-    let (mut draw, mut woken_together) = (Draw(7), 0);
-    for round in 0..600 {
-        let handle = draw.below(6);
-        let id = queue::entry_id(&handle.to_string(), handle != 2);
-        let stay = Change::Stay(Duration::from_secs(3_600 * handle));
-        let change = draw.of(&[stay, stay, stay, Change::Leave(0), Change::Leave(3)]);
-        let mut cmd = words(&queue::update(b"a", &id, change));
-        // Replace two of the script's arguments: a lease that outlasts the test, and at most four entries.
-        (cmd[6], cmd[7]) = (b"600000".into(), b"4".into());
-        let mut sent = Vec::new();
-        let reply = answer::answer(
-            &mut state.store,
-            &state.process,
-            Moment::ZERO,
-            &cmd,
-            &mut sent,
-        );
-        assert_eq!(
-            reply_of(reply),
-            ask_server(&mut wire, &cmd),
-            "round {round}"
-        );
-        assert_eq!(sent, received(&mut subscriber, &mut wire), "round {round}");
-        woken_together += sent.iter().filter(|(_, text)| text == queue::ROOM).count();
-    }
-    assert!(woken_together > 20, "{woken_together}");
 }
 
 #[test]
