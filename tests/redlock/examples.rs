@@ -99,6 +99,15 @@ fn by_hand() {
 }
 
 #[test]
+fn shards() {
+    check(
+        "shards",
+        "order:3 is on shard 0\norder:5 is on shard 1\norder:7 is on shard 2\n\
+         order:7 is locked for two prefixes and for three\n",
+    );
+}
+
+#[test]
 fn kinds() {
     assert_eq!(
         output_of("kinds"),

@@ -41,6 +41,7 @@ mod split_votes;
 
 mod runtimes;
 mod sets;
+mod shards;
 mod stats;
 #[path = "../support/mod.rs"]
 mod support;
