@@ -92,8 +92,8 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
         "java" if matches!(block.mark, Mark::NotRun) => Ok(()),
         "json" => syntax::json(&block.text),
         "rust" | "rust,no_run" => syntax::is_a_doctest(page),
-        // Quoted output is compared when its shell block runs; other text blocks are diagrams.
-        "text" => Ok(()),
+        // Quoted output is compared when its shell block runs; the book wraps it, but not a diagram.
+        "text" | "diagram" => Ok(()),
         // A container's command is a list of words.
         "yaml" => syntax::commands(&block.text.replace([',', '[', ']'], " ")),
         // `tests/repository` compares dependencies with the manifest. The other blocks are left to
