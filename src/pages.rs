@@ -11,6 +11,9 @@ mod features {}
 #[doc = include_str!("../docs/fencing.md")]
 mod fencing {}
 
+#[doc = include_str!("../docs/counters.md")]
+mod counters {}
+
 #[doc = include_str!("../docs/holders.md")]
 mod holders {}
 

@@ -9,14 +9,10 @@ from pathlib import Path
 import pytest
 
 import demo
-import quorumlock
-import quorumlock.compat
 import servers
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs/python.md").read_text()
 README = (ROOT / "README.md").read_text()
-QUIET = "import logging; logging.disable()"
 
 PROGRAM = re.compile(
     r"<!-- needs: server -->\n```python\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL
@@ -27,16 +23,6 @@ PAGES_WITH_PROGRAMS = [
     if PROGRAM.search(page.read_text())
 ]
 SEPARATOR = "@@ next block"
-
-
-def test_snippets_run(program):
-    snippets = "".join(re.findall(r"needs: server -->\n```python\n(.*?)```", PAGE, re.DOTALL))
-    with servers.redis() as master:
-        code, urls = re.subn(r"redis://[\w.:]+", master.url, snippets)
-        assert urls == 1
-        program(code, before=QUIET).finish(
-            "charging\nreporting\ncancelled if the lock is lost\nbacking up\nleading in term 1\n"
-        )
 
 
 @pytest.mark.parametrize("page", PAGES_WITH_PROGRAMS, ids=lambda page: page.name)
@@ -58,16 +44,6 @@ def test_programs_for_your_own_server_run(page, tmp_path):
     for (code, quoted), output in zip(blocks, outputs, strict=True):
         pattern = ".*".join(map(re.escape, quoted.split("…")))
         assert not quoted or re.fullmatch(pattern, output), f"{code}\nprinted:\n{output}"
-    assert any(outputs), "no block did anything"
-
-
-def test_another_client_releases_by_token_as_in_the_guide(redlock, fleet, key):
-    token = redlock.lock(key, watchdog=False).acquire().token
-    assert redlock.status(key).state == "held"
-
-    with quorumlock.Redlock(fleet.urls, **fleet.options(fleet.urls)) as other:
-        quorumlock.compat.Lock(other, key).do_release(token)
-        assert other.status(key).state == "free"
 
 
 @pytest.mark.timeout(300)

@@ -42,8 +42,8 @@ def use_prometheus(registry: "CollectorRegistry | None" = None) -> None:
 def use_opentelemetry(meter: "Meter") -> None:
     """Reports to this meter of OpenTelemetry, as from `metrics.get_meter("app")`.
 
-    An SDK before 1.32 can export the wrong buckets. A further call replaces the meter, so
-    nothing counts twice.
+    An SDK before 1.32 can export the wrong buckets. Forked workers need 1.44, or else each its own
+    `service.instance.id`. A further call replaces the meter, so nothing counts twice.
     """
     if not hasattr(meter, "create_histogram"):
         raise wrong_type("meter", "an OpenTelemetry Meter", meter)
