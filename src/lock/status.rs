@@ -223,6 +223,13 @@ impl MasterStatus {
         &self.state
     }
 
+    /// Whose key this is, if the lock has a [label](crate::Lock::label).
+    ///
+    /// That process need not hold the lock any more. [`Status::holder`] names one that does.
+    pub fn holder(&self) -> Option<&Holder> {
+        self.holder.as_ref()
+    }
+
     /// Why its [state](Self::state) may lack a lock that it has granted: it gave no answer, or is
     /// quarantined or undecided.
     pub fn doubt(&self) -> Option<&Fault> {

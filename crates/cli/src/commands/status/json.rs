@@ -128,5 +128,8 @@ fn master(master: &MasterStatus, snapshot: &Snapshot) -> Value {
     if let Some(fence) = master.fence() {
         json.insert("fence".to_owned(), json!(fence.number()));
     }
+    if let Some(holder) = master.holder() {
+        json.insert("holder".to_owned(), crate::holder::to_json(holder));
+    }
     Value::Object(json)
 }

@@ -1,5 +1,6 @@
 //! Formats lock status as text: per-master detail, or a table of many locks.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorumlock::quorum::{Certainty, Readers};
@@ -36,9 +37,13 @@ pub(super) fn details(snapshot: &Snapshot, max_ttl: Duration, obstacles: &Obstac
     for (slot, permit) in &permits {
         text.push_str(&format!("\n  slot {slot}: {}", verdict(permit, obstacles)));
         text.extend(permit.holder().map(|holder| format!(", {holder}")));
+        text.extend(keys_of(permit).map(|keys| format!(", {keys}")));
     }
     if let Some(holder) = snapshot.status.holder().filter(|_| permits.is_empty()) {
         text.push_str(&format!("\n  holder: {holder}"));
+    }
+    if let Some(keys) = keys_of(&snapshot.status).filter(|_| permits.is_empty()) {
+        text.push_str(&format!("\n  {keys}"));
     }
     if snapshot.status.holder().is_some()
         || permits.iter().any(|(_, permit)| permit.holder().is_some())
@@ -58,6 +63,23 @@ pub(super) fn details(snapshot: &Snapshot, max_ttl: Duration, obstacles: &Obstac
         text.push_str(&format!("\n  acquired or extended less than {ago} ago"));
     }
     text
+}
+
+/// Says whose keys the masters have, if it is unknown whether that process holds the lock.
+fn keys_of(status: &LockStatus) -> Option<String> {
+    if status.verdict() != Verdict::Unknown {
+        return None;
+    }
+
+    let holders = status.masters().iter().filter_map(MasterStatus::holder);
+    let holders = Vec::from_iter(BTreeSet::from_iter(holders.map(ToString::to_string)));
+    (!holders.is_empty()).then(|| format!("keys of {}", holders.join(" and of ")))
+}
+
+/// The holder as a table cell, or else whose keys these are.
+fn holder_cell(status: &LockStatus) -> Option<String> {
+    let holder = status.holder().map(ToString::to_string);
+    holder.or_else(|| keys_of(status))
 }
 
 /// Lines for the waiting writers, the waiters and the last period, and for what cannot be read.
@@ -146,7 +168,7 @@ pub(super) fn table(
     ];
     let named = snapshots
         .iter()
-        .any(|snapshot| snapshot.status.holder().is_some());
+        .any(|snapshot| holder_cell(&snapshot.status).is_some());
     let watched = snapshots
         .iter()
         .any(|snapshot| snapshot.hold_time.is_some());
@@ -235,11 +257,7 @@ fn row(snapshot: &Snapshot) -> [String; 7] {
             .map(|fence| fence.to_string())
             .unwrap_or_default(),
         token,
-        snapshot
-            .status
-            .holder()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        holder_cell(&snapshot.status).unwrap_or_default(),
     ]
 }
 

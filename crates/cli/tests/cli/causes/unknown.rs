@@ -67,6 +67,34 @@ fn a_restarted_majority_is_unknown_whatever_the_commands_max_ttl() {
 }
 
 #[test]
+fn keys_that_survived_a_restart_of_all_masters_are_shown_with_their_owner() {
+    let fleet = Fleet::with(3, |_| Server::builder().persistent()).unwrap();
+    let urls = fleet.urls().join(",");
+    ask(&urls, PATIENT, "masters admit").expect(0);
+    ask(&urls, PATIENT, "acquire k --ttl 9m --label backup").expect(0);
+    let is_recorded = || fleet.holders("quorumlock:holder:k").len() == 3;
+    assert!(eventually(WAIT_LIMIT, is_recorded));
+    let said = ask(&urls, PATIENT, "status k");
+    assert!(!said.expect(0).out.contains("keys of"), "{said:?}");
+
+    fleet.iter().for_each(Server::restart);
+    assert_unknown(&urls, PATIENT, 69);
+    for line in ["status k", "status"] {
+        let said = ask(&urls, PATIENT, line);
+        assert_eq!(said.out.matches("keys of pid ").count(), 1, "{said:?}");
+        assert!(said.out.contains("(\"backup\")"), "{said:?}");
+    }
+
+    // Scripts may take the resource's `holder` to mean that it is held.
+    let json = ask(&urls, PATIENT, "status k --json").json();
+    let resource = &json["resources"][0];
+    assert!(resource["holder"].is_null(), "{json}");
+    for master in 0..3 {
+        assert_eq!(resource["masters"][master]["holder"]["label"], "backup");
+    }
+}
+
+#[test]
 fn an_emptied_server_is_unknown_while_it_is_young() {
     let (fleet, url) = locked(1);
     fleet[0].restart();
