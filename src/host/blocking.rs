@@ -6,6 +6,7 @@
 //! Invariant: a handle runs at most [`MAX_JOBS`] jobs for one *subject*, such as a master's address.
 //! Further ones wait, so jobs that hang delay only those of their own subject.
 
+use super::limit;
 use super::pool::Pool;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -26,7 +27,11 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     }
 
     let name = (host.to_owned(), port);
-    let look_up = move || name.to_socket_addrs().map(Vec::from_iter);
+    let look_up = move || match name.to_socket_addrs() {
+        Ok(addresses) => Ok(Vec::from_iter(addresses)),
+        // If glibc cannot open its configuration at the first lookup, it calls the name unknown.
+        Err(error) => Err(limit::lack_of_descriptors().unwrap_or(error)),
+    };
     run(&format!("lookup of {host}:{port}"), look_up).await?
 }
 

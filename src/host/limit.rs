@@ -19,7 +19,6 @@ impl Error for NoThread {}
 
 /// The error of opening a file now, if the process is out of descriptors. It explains a failure
 /// whose cause is known only as text.
-#[cfg(all(feature = "postgres", feature = "tls"))]
 pub(crate) fn lack_of_descriptors() -> Option<io::Error> {
     let error = std::fs::File::open("/").err();
     error.filter(|error| reached(error).is_some())

@@ -134,6 +134,32 @@ def test_lack_of_a_descriptor_for_sslrootcert_is_no_untrusted_server(program, ce
     assert "limit of open files" in output and "not trusted" not in output, output
 
 
+@pytest.mark.parametrize("scheme", ["redis://", "postgres://app:secret@"])
+def test_lack_of_a_descriptor_at_the_first_lookup_is_no_unknown_name(program, scheme):
+    """glibc reads its configuration only then, and takes a failure for an unknown name."""
+    scenario = """
+    import logging, resource
+    logging.disable()
+
+    # The first limit at which the client starts leaves no descriptor for the lookup.
+    for limit in range(64):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, 64))
+        try:
+            redlock.lock(key, wait=0).acquire()
+        except quorumlock.NoQuorum as error:
+            print(error)
+            break
+        except (quorumlock.Error, OSError):
+            pass
+    """
+    with servers.reserved_port() as port:
+        child = program(scenario, [f"{scheme}localhost:{port}"])
+        output = child.communicate()[0]
+
+    assert child.returncode == 0, output
+    assert "limit of open files" in output and "failed to lookup" not in output, output
+
+
 def test_idle_thread_serves_a_burst_of_logins_at_the_limit(program, database):
     scenario = """
     async def main():
