@@ -5,7 +5,7 @@ use crate::fixture::{connect_with, default_timeouts, paused, stored, within};
 use crate::support::{block_on, completes, connect_all, secs};
 use futures_util::future::select_all;
 use quorumlock::{DisabledFeature, InMemory, Redlock};
-use quorumlock_masters::{Fleet, Network, Rule, Server};
+use quorumlock_masters::{Flavour, Fleet, Network, Rule, Server};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use tokio::task::JoinSet;
@@ -266,4 +266,51 @@ fn the_released_acl_turns_fair_waiting_off_visibly() {
         guard.release().await.unwrap();
         drop(completes(waiter).await.unwrap().unwrap());
     });
+}
+
+/// Creates the service user of a `users.conf` under another name, and returns its URL.
+fn user_of(server: &Server, name: &str, file: &str) -> String {
+    let mut lines = file.lines();
+    let rules = lines.find_map(|line| line.strip_prefix("user quorumlock "));
+    let command = ["ACL", "SETUSER", name].into_iter();
+    let command = Vec::from_iter(command.chain(rules.unwrap().split(' ')));
+    server.command(&command).unwrap();
+    format!("redis://{name}:change-me@{}", server.address())
+}
+
+/// Only the published ACL has SETRANGE. Under the earlier one, each renewal rewrites the queue.
+#[tokio::test]
+async fn waiters_with_and_without_setrange_share_a_queue() {
+    let fleet = Fleet::with(1, |_| Server::builder().flavour(Flavour::Redis)).unwrap();
+    let server = &fleet[0];
+    let earlier = include_str!("../../compatibility/fixtures/2efbe1b1/users.conf");
+    let published = include_str!("../../../docker/masters/users.conf");
+    let urls = [
+        user_of(server, "earlier", earlier),
+        user_of(server, "published", published),
+    ];
+
+    let holder = connect_all(fleet.urls()).await;
+    let guard = holder.lock("locks:a").acquire().await.unwrap();
+    let (order, mut tasks) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
+    for number in 0..4 {
+        let redlock = connect_all([urls[number % 2].clone()]).await;
+        let order = Arc::clone(&order);
+        tasks.spawn(async move {
+            let _guard = redlock.lock("locks:a").acquire().await.unwrap();
+            assert_eq!(redlock.disabled_features(), []);
+            order.lock().unwrap().push(number);
+        });
+        assert!(eventually(secs(10), || server.exists("quorumlock:queue:locks:a")).await);
+        await_waiters_behind(&fleet, "a", number).await;
+    }
+
+    // Two waiters renew in place, so this many renewals take longer than an entry lasts.
+    assert!(eventually(secs(30), || calls(server, "setrange") >= 8).await);
+    guard.release().await.unwrap();
+    completes(tasks.join_all()).await;
+    assert_eq!(*order.lock().unwrap(), [0, 1, 2, 3]);
+
+    let log = server.command(&["ACL", "LOG"]).unwrap().text();
+    assert!(!log.contains("setrange"), "{log}");
 }

@@ -81,7 +81,8 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
 ];
 
 /// Rights that have a fallback. These tests leave them out, as the released file does.
-const WITH_FALLBACK: [&str; 5] = [
+const WITH_FALLBACK: [&str; 6] = [
+    "+setrange",
     "~quorumlock:cause",
     "~quorumlock:periods",
     "~quorumlock:lineage",
