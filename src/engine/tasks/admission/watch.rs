@@ -47,6 +47,9 @@ impl AdmissionDriver {
     }
 
     /// Compares the master with its latest reading, without a confirmation. `None` if that fails.
+    ///
+    /// `INFO stats` is over half of the reply, but nothing else shows a brief backup or a reset of the
+    /// statistics. Both change the count that must stay recorded for clients that cannot list links.
     async fn has_changed(&self, master: usize) -> Option<bool> {
         let (check, recorded) = self.watched(master)?;
         let key = self.engine.group(master).confirm_key();
