@@ -9,7 +9,7 @@ use std::time::Duration;
 
 #[tokio::main]
 async fn main() -> Result<(), quorumlock::Error> {
-    // Or Redlock::connect(["redis://localhost:6379"]).await?
+    // Without `with_env`, a program ignores the variables QUORUMLOCK_*.
     let redlock = Redlock::builder().with_env()?.connect().await?;
 
     let lock = redlock.lock("invoice:7").wait(Duration::from_secs(5));
