@@ -2,6 +2,7 @@
 
 mod blocking;
 mod code;
+mod dependencies;
 mod documents;
 mod files;
 mod planted;
