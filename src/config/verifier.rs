@@ -56,7 +56,7 @@ pub(crate) fn standard_config(
     with_identity(builder.with_root_certificates(roots), identity)
 }
 
-fn with_identity(
+pub(crate) fn with_identity(
     builder: ConfigBuilder<ClientConfig, WantsClientCert>,
     identity: Option<&(Vec<u8>, Vec<u8>)>,
 ) -> Result<ClientConfig, String> {

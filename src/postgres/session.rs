@@ -50,6 +50,8 @@ pub(super) struct Session {
     /// The server's limit without the connections that it reserves for administrators.
     pub(super) unreserved_connections: usize,
     pub(super) has_plpgsql: bool,
+    /// It is encrypted, although the URL does not require that.
+    pub(super) has_optional_tls: bool,
     /// The server has warned that it stopped waiting for a standby to confirm a commit.
     pub(super) unreplicated: Arc<AtomicBool>,
     /// Its share of the handle's limit, unless it is idle or closed.
@@ -117,6 +119,7 @@ impl Session {
             max_connections: 0,
             unreserved_connections: 0,
             has_plpgsql: false,
+            has_optional_tls: false,
             unreplicated: Arc::clone(&unreplicated),
             slot: Mutex::default(),
             prepared: Vec::new(),

@@ -24,6 +24,8 @@ mod poolers;
 mod refused;
 mod restarts;
 mod rotation;
+#[cfg(feature = "tls")]
+mod sslmode;
 mod standby;
 mod steady;
 #[path = "../support/mod.rs"]

@@ -47,7 +47,7 @@ pub(crate) async fn connect(
             redlock.await.map(Locks::Redlock)
         }
         Some(_) if urls.len() > 1 => Err(Failure::bad_input(ONLY_ONE)),
-        Some(url) => postgres(url, settings, waiting.bound()).await,
+        Some(url) => postgres(url, settings, waiting).await,
     }
 }
 
@@ -89,25 +89,18 @@ pub(crate) fn ttl_of(guard: &Guard, asked: Duration) -> Duration {
 }
 
 #[cfg(feature = "postgres")]
-async fn postgres(
-    url: &str,
-    settings: &Settings,
-    bound: Option<Duration>,
-) -> Result<Locks, Failure> {
+async fn postgres(url: &str, settings: &Settings, waiting: &Waiting) -> Result<Locks, Failure> {
     // The wait bounds only this first connection; later ones use the connect timeout.
-    let connecting = server(url, settings)?.connect();
-    let locks = match bound {
-        None => connecting.await,
-        Some(bound) => match tokio::time::timeout(bound, connecting).await {
-            Ok(connected) => connected,
-            Err(_) => {
-                let waited = crate::durations::show(bound);
-                let message = format!("the PostgreSQL server could not be reached within {waited}");
-                return Err(Failure::new("unreachable", Exit::Unavailable, message));
-            }
-        },
+    let bound = waiting.bound().unwrap_or(Duration::MAX);
+    let connecting = quorumlock::postgres::__private::connect_within(server(url, settings)?, bound);
+    let Some((locks, tls_delay)) = connecting.await? else {
+        let waited = crate::durations::show(bound);
+        let message = format!("the PostgreSQL server could not be reached within {waited}");
+        return Err(Failure::new("unreachable", Exit::Unavailable, message));
     };
-    let locks = Locks::Postgres(locks?);
+    waiting.excuse(tls_delay);
+
+    let locks = Locks::Postgres(locks);
     session::print_early_notices(&locks);
     Ok(locks)
 }
@@ -164,11 +157,7 @@ pub(crate) fn server(
 }
 
 #[cfg(not(feature = "postgres"))]
-async fn postgres(
-    _url: &str,
-    _settings: &Settings,
-    _bound: Option<Duration>,
-) -> Result<Locks, Failure> {
+async fn postgres(_url: &str, _settings: &Settings, _waiting: &Waiting) -> Result<Locks, Failure> {
     Err(Failure::bad_input(
         "this quorumlock was built without its feature 'postgres'",
     ))

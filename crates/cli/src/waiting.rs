@@ -1,11 +1,12 @@
 //! The time limit and progress messages of a wait for a lock.
 //!
-//! `--wait` counts from the start of the subcommand, so it includes connecting.
+//! `--wait` counts from the start of the subcommand, so it includes connecting. The exception is the
+//! time for TLS that a PostgreSQL URL does not require.
 
 use std::convert::Infallible;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use quorumlock::Error;
@@ -33,6 +34,8 @@ const WAITS_FOR_PARENT: &str = "waiting for its own parent: an enclosing `quorum
 pub(crate) struct Waiting {
     began: Instant,
     at_most: Option<Duration>,
+    /// The part of connecting that does not count.
+    excused: OnceLock<Duration>,
     quiet: bool,
     /// An enclosing `run` holds the lock.
     enclosed: bool,
@@ -49,6 +52,7 @@ impl Waiting {
             } else {
                 wait.at_most.or(wait.seconds)
             },
+            excused: OnceLock::new(),
             quiet: wait.quiet,
             enclosed: false,
             last: Arc::default(),
@@ -58,6 +62,12 @@ impl Waiting {
     /// The time limit; `None` for an unbounded wait or a single try.
     pub(crate) fn bound(&self) -> Option<Duration> {
         self.at_most.filter(|bound| !bound.is_zero())
+    }
+
+    /// Extends the limit by `delay`, once.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn excuse(&self, delay: Duration) {
+        self.excused.get_or_init(|| delay);
     }
 
     pub(crate) fn began(&self) -> Instant {
@@ -110,7 +120,11 @@ impl Waiting {
         });
         let acquired = operation(match self.at_most {
             Some(bound) if bound.is_zero() => lock.wait(bound),
-            Some(bound) => lock.wait(self.began.after(bound).left().max(MIN_WAIT)),
+            Some(bound) => {
+                let excused = self.excused.get().copied().unwrap_or_default();
+                let end = self.began.after(bound.saturating_add(excused));
+                lock.wait(end.left().max(MIN_WAIT))
+            }
             None => lock,
         });
         tokio::select! {

@@ -16,6 +16,7 @@ use crate::postgres::state::LockState;
 use crate::quorum::{Drift, Fence, Hold, Lease, Moment};
 use crate::sys::{clock, random};
 use crate::telemetry::HoldTrace;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -102,7 +103,7 @@ impl Acquisition<'_> {
     }
 
     async fn checkout(&self, blocking: bool) -> Result<(Arc<Session>, bool), Fault> {
-        let checkout = async {
+        let checkout = pin!(async {
             if !blocking {
                 self.pool.cleaned_up(self.key.id).await;
             }
@@ -112,8 +113,10 @@ impl Acquisition<'_> {
                 return Err(Fault::new(FaultKind::Timeout));
             }
             self.pool.checkout(slot).await
-        };
-        let result = with_timeout(self.time_left_with_grace(), checkout).await;
+        });
+        let limit = self.time_limit().saturating_add(GRACE);
+        let result = self.pool.await_login(self.began, limit, checkout).await;
+        let result = result.unwrap_or_else(|| Err(Fault::new(FaultKind::Timeout)));
 
         // A stated limit refuses the request itself. A default one gives way, until the server refuses.
         result.map_err(|fault| {

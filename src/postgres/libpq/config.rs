@@ -8,6 +8,7 @@
 //! 3. A security requirement is met or refused, never ignored.
 
 use super::conninfo::{self, KEYS, Params};
+use super::optional_tls::Preference;
 use crate::config::fingerprint::PARAMETER as FINGERPRINT;
 use crate::config::group::check_host_count;
 use crate::config::{Fingerprint, read_file};
@@ -43,6 +44,12 @@ pub(crate) struct Settings {
     pub(crate) config: Config,
     pub(crate) passfile: Option<PathBuf>,
     pub(crate) tls: TlsSettings,
+    /// `None` if TLS is disabled or required.
+    #[cfg_attr(
+        not(feature = "tls"),
+        expect(dead_code, reason = "without that feature, it is always plaintext")
+    )]
+    pub(crate) preference: Option<Preference>,
 }
 
 /// Settings of the built-in TLS connector.
@@ -87,9 +94,10 @@ impl Settings {
         sources.one_of("gssencmode", &["disable", "prefer"])?;
         let mut config = sources.config()?;
         config.ssl_mode(sources.ssl_mode(&config)?);
-        let tls = match config.get_ssl_mode() {
-            SslMode::Require => sources.tls()?,
-            _ => TlsSettings::default(),
+        let (tls, preference) = match config.get_ssl_mode() {
+            SslMode::Require => (sources.tls()?, None),
+            SslMode::Prefer => (sources.optional_tls(), Some(sources.preference())),
+            _ => (TlsSettings::default(), None),
         };
         let passfile = sources.get("passfile").map(PathBuf::from);
         let passfile = passfile.or_else(|| sources.user_file(".pgpass", "pgpass.conf"));
@@ -97,6 +105,7 @@ impl Settings {
             config,
             passfile,
             tls,
+            preference,
         })
     }
 }
@@ -116,6 +125,10 @@ impl Sources<'_> {
             Some(value) => Some(String::from_utf8_lossy(value).into_owned()),
             None => (self.env)(variable(key)?),
         }
+    }
+
+    fn is(&self, key: &str, value: &str) -> bool {
+        self.get(key).is_some_and(|given| given == value)
     }
 
     /// The parameter or variable that supplied `key`, for errors.
@@ -282,7 +295,7 @@ impl Sources<'_> {
             || binding
             || self.has("sslrootcert")
             || self.has("sslcert")
-            || self.get("sslrootcert").is_some_and(|root| root == "system")
+            || self.is("sslrootcert", "system")
             || self.has(FINGERPRINT)
             || requiressl
             || config.get_ssl_negotiation() == SslNegotiation::Direct;
@@ -291,6 +304,24 @@ impl Sources<'_> {
         } else {
             SslMode::Prefer
         })
+    }
+
+    fn preference(&self) -> Preference {
+        match self.is("sslmode", "allow") {
+            true => Preference::Plaintext,
+            false => Preference::Tls,
+        }
+    }
+
+    /// The settings that apply without verification. None is an error, since plaintext needs none.
+    fn optional_tls(&self) -> TlsSettings {
+        let [cert, key] = ["sslcert", "sslkey"].map(|key| self.get(key).map(PathBuf::from));
+        TlsSettings {
+            identity: cert.zip(key).filter(|_| !self.is("sslcertmode", "disable")),
+            skip_sni: self.is("sslsni", "0"),
+            only_tls13: self.is("ssl_min_protocol_version", "TLSv1.3"),
+            ..TlsSettings::default()
+        }
     }
 
     fn tls(&self) -> Result<TlsSettings, String> {

@@ -2,6 +2,8 @@
 
 use super::config::password_from_file;
 use super::credentials::Rotation;
+use super::login::Login;
+use super::optional_tls::OptionalTls;
 use super::pooler::{self, Verdict};
 use super::transport::{Handshake, Target, first_success};
 use super::worker::Worker;
@@ -11,6 +13,7 @@ use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{bad_setting, describe, from_io, from_postgres, pooled, with_timeout};
 use crate::postgres::quarantine::Quarantine;
 use crate::postgres::session::{Path, RESPONSE_TIMEOUT, Session};
+use crate::quorum::Moment;
 use crate::sys::clock;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -57,6 +60,8 @@ pub(crate) struct Connector {
     pub(crate) passfile: Option<PathBuf>,
     pub(crate) credentials: Option<Rotation>,
     pub(crate) tls: Arc<dyn Handshake>,
+    /// With `sslmode=prefer` or `allow`, this takes the place of `tls`.
+    pub(crate) optional_tls: Option<OptionalTls>,
     pub(crate) worker: Worker,
     pub(crate) quarantine: Quarantine,
     /// The verdict on a pooler, once a session has come through one. It is final, because a second
@@ -72,16 +77,16 @@ impl Connector {
     }
 
     pub(crate) async fn connect(&self) -> Result<Session, Fault> {
-        let connect_as = |login| self.connect_as(login);
+        let connect_as = |credentials| self.connect_as(credentials);
         match &self.credentials {
             Some(rotation) => rotation.connect(self.timeout(), connect_as).await,
             None => connect_as(Credentials::default()).await,
         }
     }
 
-    async fn connect_as(&self, login: Credentials) -> Result<Session, Fault> {
+    async fn connect_as(&self, credentials: Credentials) -> Result<Session, Fault> {
         let targets = Target::all(&self.config).into_iter();
-        let attempts = targets.map(|target| self.connect_to(target, &login));
+        let attempts = targets.map(|target| self.connect_to(target, &credentials));
         first_success(attempts.collect()).await
     }
 
@@ -96,9 +101,20 @@ impl Connector {
     pub(crate) async fn cancel(&self, session: &Session) -> Result<(), Fault> {
         let (target, token) = (&session.target, session.client.cancel_token());
         let socket = target.open(&self.config).await?;
-        self.handshake(target)
-            .cancel(token, socket, &target.name)
-            .await
+        match &self.optional_tls {
+            Some(tls) if session.has_optional_tls => tls.cancel(token, socket, &target.name).await,
+            _ => {
+                self.handshake(target)
+                    .cancel(token, socket, &target.name)
+                    .await
+            }
+        }
+    }
+
+    /// How much TLS that the URL does not require has delayed logins since `began`.
+    pub(crate) fn tls_delay(&self, began: Moment) -> Duration {
+        let tls = self.optional_tls.as_ref();
+        tls.map_or(Duration::ZERO, |tls| tls.delay_since(began))
     }
 
     fn handshake(&self, target: &Target) -> Arc<dyn Handshake> {
@@ -108,15 +124,19 @@ impl Connector {
         }
     }
 
-    async fn connect_to(&self, target: Target, login: &Credentials) -> Result<Session, Fault> {
+    async fn connect_to(
+        &self,
+        target: Target,
+        credentials: &Credentials,
+    ) -> Result<Session, Fault> {
         // The nonce is sent as a startup option and read back. A backend without it is a pooler's.
         let nonce = uuid::Uuid::new_v4().simple().to_string();
-        let mut session = self.log_in(target, login, &nonce).await?;
+        let mut session = self.log_in(target, credentials, &nonce).await?;
         with_timeout(RESPONSE_TIMEOUT, self.prepare(&mut session, &nonce)).await?;
 
         // No session reaches a request before the verdict, so none sends a lock or an unlock.
         if session.path == Path::Pooled {
-            let second = self.log_in(session.target.clone(), login, &nonce);
+            let second = self.log_in(session.target.clone(), credentials, &nonce);
             let probe = || pooler::probe(&session, second);
             if let Verdict::TransactionMode(fault) = self.pooler.get_or_try_init(probe).await? {
                 return Err(fault.clone());
@@ -128,27 +148,33 @@ impl Connector {
     async fn log_in(
         &self,
         target: Target,
-        login: &Credentials,
+        credentials: &Credentials,
         nonce: &str,
     ) -> Result<Session, Fault> {
         let began = clock::now();
-        let open = async {
-            let config = self.config_for(&target, login, nonce).await?;
-            Ok((target.open(&config).await?, config))
+        let config =
+            with_timeout(self.timeout(), self.config_for(&target, credentials, nonce)).await?;
+        let login = Login {
+            target,
+            config,
+            worker: &self.worker,
+            timeout: self.timeout().saturating_sub(clock::now().since(began)),
         };
-        let (socket, config) = with_timeout(self.timeout(), open).await?;
-        let duplicate = socket.duplicate().map_err(from_io)?;
-        let (tls, host) = (self.handshake(&target), target.name.clone());
-        let handshake = async move { tls.start(config, socket, &host).await };
-        let time_left = self.timeout().saturating_sub(clock::now().since(began));
-        let (client, connection) = self.worker.run(time_left, handshake).await?;
-        Ok(Session::new(client, connection, duplicate, target))
+
+        match &self.optional_tls {
+            Some(tls) if login.target.is_tcp() => tls.log_in(&login).await,
+            _ => {
+                login
+                    .start(login.open().await?, self.handshake(&login.target))
+                    .await
+            }
+        }
     }
 
     async fn config_for(
         &self,
         target: &Target,
-        login: &Credentials,
+        credentials: &Credentials,
         nonce: &str,
     ) -> Result<Config, Fault> {
         let mut config = self.config.clone();
@@ -158,10 +184,14 @@ impl Connector {
             config.ssl_mode(SslMode::Disable);
         }
 
-        if let Some(user) = login.username.as_ref().filter(|user| !user.is_empty()) {
+        if let Some(user) = credentials
+            .username
+            .as_ref()
+            .filter(|user| !user.is_empty())
+        {
             config.user(user);
         }
-        if let Some(password) = &login.password {
+        if let Some(password) = &credentials.password {
             config.password(password);
         } else if config.get_password().is_none()
             && let Some(password) = self.stored_password(&config, target).await?

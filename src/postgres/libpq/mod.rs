@@ -4,10 +4,14 @@ pub(super) mod config;
 pub(super) mod connect;
 pub(super) mod conninfo;
 pub(super) mod credentials;
+mod login;
+pub(super) mod optional_tls;
 mod pooler;
 #[cfg(feature = "tls")]
 pub(super) mod revocation;
 #[cfg(feature = "tls")]
 pub(super) mod tls;
 pub(super) mod transport;
+#[cfg(feature = "tls")]
+pub(super) mod unverified;
 pub(super) mod worker;

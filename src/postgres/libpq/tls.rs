@@ -13,7 +13,7 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{Error, RootCertStore};
+use rustls::{ClientConfig, Error, RootCertStore, SupportedProtocolVersion};
 use std::path::Path;
 use std::sync::Arc;
 use tokio_postgres::{CancelToken, Client, Config};
@@ -51,17 +51,26 @@ fn connector(settings: &TlsSettings, mut pem: Pem) -> Result<(MakeRustlsConnect,
     let has_lists = authorities
         .as_ref()
         .is_some_and(|of| of.revocation.is_some());
-    let versions = if settings.only_tls13 {
-        &[&rustls::version::TLS13]
-    } else {
-        rustls::DEFAULT_VERSIONS
-    };
     let chain_check = authorities.map(|check| Box::new(check) as _);
-    let mut config = client_config(&settings.pins, chain_check, pem.identity.as_ref(), versions)?;
+    let identity = pem.identity.as_ref();
+    let config = client_config(&settings.pins, chain_check, identity, versions(settings))?;
+    Ok((finish(config, settings), has_lists))
+}
+
+pub(super) fn versions(settings: &TlsSettings) -> &'static [&'static SupportedProtocolVersion] {
+    static ONLY_TLS13: [&SupportedProtocolVersion; 1] = [&rustls::version::TLS13];
+    match settings.only_tls13 {
+        true => &ONLY_TLS13,
+        false => rustls::DEFAULT_VERSIONS,
+    }
+}
+
+/// Applies the settings that do not concern certificates.
+pub(super) fn finish(mut config: ClientConfig, settings: &TlsSettings) -> MakeRustlsConnect {
     config.enable_sni = !settings.skip_sni;
     // Required for sslnegotiation=direct.
     config.alpn_protocols = vec![b"postgresql".to_vec()];
-    Ok((MakeRustlsConnect::new(config), has_lists))
+    MakeRustlsConnect::new(config)
 }
 
 /// The error omits the path: a variable such as PGSSLKEY may hold the key itself by mistake.
@@ -130,7 +139,7 @@ impl Authorities {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
         if roots.is_empty() {
-            return Err("no usable root certificate: name one with sslrootcert".into());
+            return Err("no usable root certificate: name one with sslrootcert, or pin the server's with tls_fingerprint".into());
         }
         Ok(Self {
             roots,

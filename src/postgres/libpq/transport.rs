@@ -193,11 +193,8 @@ where
     ) -> Pending<'a, (Client, Connection)> {
         Box::pin(async move {
             let started = config.connect_raw(socket, tls_for(self, host)?).await;
-            let (client, mut connection) = started.map_err(from_postgres)?;
-            Ok((
-                client,
-                poll_fn(move |cx| connection.poll_message(cx)).boxed(),
-            ))
+            let (client, connection) = started.map_err(from_postgres)?;
+            Ok((client, into_stream(connection)))
         })
     }
 
@@ -207,6 +204,14 @@ where
             sent.map_err(from_postgres)
         })
     }
+}
+
+pub(super) fn into_stream<S, T>(mut connection: tokio_postgres::Connection<S, T>) -> Connection
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    poll_fn(move |cx| connection.poll_message(cx)).boxed()
 }
 
 fn tls_for<T: MakeTlsConnect<Socket> + Clone>(tls: &T, host: &str) -> Result<T::TlsConnect, Fault> {

@@ -106,7 +106,52 @@ fn a_session_that_ends_ends_command() {
 #[test]
 #[ignore = "needs postgres"]
 fn nobody_else_begins_before_the_command_of_a_killed_run_has_ended() {
-    let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
+    check_killed_run(Postgres::shared().database());
+}
+
+#[cfg(feature = "tls")]
+#[test]
+#[ignore = "needs postgres"]
+fn the_warden_keeps_and_ends_an_encrypted_session() {
+    let server = tls_only_server();
+    check_killed_run(server.database());
+    check_stopped_run(server.database());
+}
+
+/// The command's time limit covers its first login: two round trips for TLS, and three others.
+#[cfg(feature = "tls")]
+#[test]
+#[ignore = "needs postgres"]
+fn a_wait_that_is_long_enough_for_plaintext_gets_a_free_lock_over_tls() {
+    use quorumlock_masters::{Relay, Rule};
+    let server = tls_only_server();
+    let relay = Relay::to(server.address());
+    relay.answers(Rule::Delay(Duration::from_millis(500)));
+
+    let url = format!("postgres://postgres@{}/postgres", relay.address());
+    let command = default_timeouts::on_urls(&[url]);
+    output(command, run("job --wait 2500ms", &["true"])).expect(0);
+}
+
+#[cfg(feature = "tls")]
+fn tls_only_server() -> Postgres {
+    let server = Postgres::start();
+    let made = rcgen::generate_simple_self_signed(["elsewhere".to_owned()]).unwrap();
+    server.offer_tls(&made.cert.pem(), &made.signing_key.serialize_pem());
+    let rules = server.sql("SHOW hba_file").unwrap();
+    std::fs::write(rules, "hostssl all all all trust\n").unwrap();
+    server.sql("SELECT pg_reload_conf()").unwrap();
+
+    let plaintext = server.url() + "?sslmode=disable";
+    let mut psql = Command::new(server.programs().join("psql"));
+    psql.args(["-Xwc", "", &plaintext]);
+    let is_refused = || !psql.output().unwrap().status.success();
+    assert!(quorumlock_masters::eventually(WAIT_LIMIT, is_refused));
+    server
+}
+
+fn check_killed_run(database: Database) {
+    let folder = tempfile::tempdir().unwrap();
     let job_output = JobOutput::new(folder.path(), "w");
     let said = folder.path().join("said");
     let say = |word: &str| format!("echo {word} >>{}", said.display());
@@ -129,7 +174,11 @@ fn nobody_else_begins_before_the_command_of_a_killed_run_has_ended() {
 #[test]
 #[ignore = "needs postgres"]
 fn a_run_that_is_stopped_keeps_the_lock_no_longer_than_its_command() {
-    let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
+    check_stopped_run(Postgres::shared().database());
+}
+
+fn check_stopped_run(database: Database) {
+    let folder = tempfile::tempdir().unwrap();
     let job_output = JobOutput::new(folder.path(), "w");
     let running = Running::start(
         on(&database),

@@ -51,7 +51,13 @@ fn pgsslmode_require_never_connects_in_plaintext() {
     )
     .unwrap();
     server.offer_tls(&made.cert.pem(), &made.signing_key.serialize_pem());
-    check(&server.url(), &[], 69, "add sslmode");
+    check(
+        &server.url(),
+        &[("PGSSLMODE", "disable")],
+        69,
+        "add sslmode",
+    );
+    check(&server.url(), &[], 0, "");
     check(&server.url(), &env, 0, "");
 }
 

@@ -1,0 +1,65 @@
+//! One login to one host: the socket, the handshake and their share of the connect timeout.
+
+use super::transport::{Connection, Handshake, Socket, Target};
+use super::worker::Worker;
+use crate::master::Fault;
+use crate::postgres::fault::{from_io, with_timeout};
+use crate::postgres::session::Session;
+use crate::sys::clock;
+use redis::io::tcp::socket2;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_postgres::{Client, Config};
+
+pub(super) struct Login<'a> {
+    pub(super) target: Target,
+    pub(super) config: Config,
+    pub(super) worker: &'a Worker,
+    /// The limit for each socket, from opening it to the end of its handshake.
+    pub(super) timeout: Duration,
+}
+
+/// A connection on which the login has not begun.
+pub(super) struct Opened<S = Socket> {
+    pub(super) stream: S,
+    pub(super) duplicate: socket2::Socket,
+    pub(super) time_left: Duration,
+}
+
+impl Login<'_> {
+    pub(super) async fn open(&self) -> Result<Opened, Fault> {
+        let began = clock::now();
+        let socket = with_timeout(self.timeout, self.target.open(&self.config)).await?;
+        Ok(Opened {
+            duplicate: socket.duplicate().map_err(from_io)?,
+            stream: socket,
+            time_left: self.timeout.saturating_sub(clock::now().since(began)),
+        })
+    }
+
+    /// Logs in, and leaves the negotiation of TLS to the driver.
+    pub(super) async fn start(
+        &self,
+        opened: Opened,
+        tls: Arc<dyn Handshake>,
+    ) -> Result<Session, Fault> {
+        let host = self.target.name.clone();
+        let handshake = |config, socket| async move { tls.start(config, socket, &host).await };
+        self.finish(opened, handshake).await
+    }
+
+    /// Runs `handshake` on the worker, within the rest of the timeout.
+    pub(super) async fn finish<S, F>(
+        &self,
+        opened: Opened<S>,
+        handshake: impl FnOnce(Config, S) -> F,
+    ) -> Result<Session, Fault>
+    where
+        F: Future<Output = Result<(Client, Connection), Fault>> + Send + 'static,
+    {
+        let handshake = handshake(self.config.clone(), opened.stream);
+        let (client, connection) = self.worker.run(opened.time_left, handshake).await?;
+        let target = self.target.clone();
+        Ok(Session::new(client, connection, opened.duplicate, target))
+    }
+}
