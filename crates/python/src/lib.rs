@@ -14,6 +14,7 @@ mod clearance;
 mod client;
 #[cfg(windows)]
 mod clock;
+mod credentials;
 mod error;
 mod guard;
 mod hints;
@@ -35,6 +36,7 @@ mod _native {
         acquisition::Acquisition,
         clearance::Clearance,
         client::Client,
+        credentials::ProviderCall,
         guard::{Guard, Tether},
         holder::Observer,
         initialize::initialize,

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from . import _clock, _hints, _monitor, _native, _reporter, _shutdown
 from ._advisory import AdvisoryKey
+from ._credentials import Credentials
 from ._errors import Closed, InvalidArgument, Unavailable
 from ._request import Request
 from ._settings import Settings
@@ -29,6 +30,9 @@ class Connection:
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
+        self._credentials: Credentials | None = None
+        if settings.credentials is not None:
+            self._credentials = Credentials(settings.credentials, is_postgres=settings.is_postgres)
         self._client = _native.Client(settings)
         self._health = _monitor.Health(self._client)
         # The in-memory connections that stand in for this one. The last is in use.
@@ -58,6 +62,8 @@ class Connection:
         if self._closed:
             raise Closed("the client was closed")
         self.was_used = True
+        if self._credentials:
+            self._credentials.serve(self._client)
         return self._client
 
     def check_backend(self, request: Request) -> None:
