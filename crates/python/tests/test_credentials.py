@@ -6,14 +6,17 @@ import functools
 import gc
 import pickle
 import queue
+import re
 import sys
 import threading
 import weakref
+from pathlib import Path
 
 import pytest
 import redis
 from redis.credentials import CredentialProvider, UsernamePasswordCredentialProvider
 
+import quorumlock
 import servers
 from quorumlock import NoQuorum, Redlock, _credentials, compat
 from quorumlock.testing import InMemory
@@ -113,6 +116,26 @@ def test_lock_gets_tokens_after_its_client_is_closed_and_collected(service, key)
     service.rotate()
     service.wait_for_extension(key)
     held.release()
+
+
+def test_manuals_examples_log_in(key, tmp_path, monkeypatch):
+    page = (Path(__file__).parents[3] / "docs/python.md").read_text()
+    examples = re.findall(r"test_credentials.py runs it -->\n```python\n(.*?)```", page, re.DOTALL)
+    assert len(examples) == 2
+
+    with start_service(3) as service:
+        monkeypatch.chdir(tmp_path)
+        monkeypatch.setenv("QUORUMLOCK_MASTERS", ",".join(service.urls))
+        Path("tokens").mkdir()
+        for address, token in service.tokens.items():
+            Path("tokens", address).write_text(f"{token}\n")
+        Path("token").symlink_to(Path("tokens", next(iter(service.tokens))))
+
+        names = {"quorumlock": quorumlock}
+        for number, example in enumerate(examples):
+            exec(example.replace("redis://localhost:6379", service.urls[0]), names)
+            with names["redlock"] as redlock, redlock.lock(f"{key}:{number}", wait=60) as held:
+                assert held.is_held
 
 
 class Cached(CredentialProvider):
