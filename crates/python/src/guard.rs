@@ -6,6 +6,7 @@ use crate::operation::Operation;
 use crate::process::{ProcessLocal, is_exiting, runtime};
 use pyo3::prelude::*;
 use quorumlock::guarded::Proof;
+use quorumlock::postgres::__private::show_resource;
 use quorumlock::{Period, Released, any};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -191,7 +192,7 @@ async fn release(guard: &any::Guard) -> Result<(), Failure> {
     earlier_loss.map_or(Ok(()), Err)?;
     match released? {
         Released::WasOurs => Ok(()),
-        Released::NoLongerOurs => Err(lost(guard.resource(), "the loss was detected on release")),
+        Released::NoLongerOurs => Err(lost(&guard.held(), "the loss was detected on release")),
     }
 }
 
@@ -199,16 +200,21 @@ fn loss(held: &any::Held) -> Option<Failure> {
     match held {
         any::Held::Redlock(held) => held.loss_error().map(Failure::from),
         any::Held::Postgres(held) => held.loss_error().map(Failure::from),
-        _ => (held.loss()).map(|loss| lost(held.resource(), &loss.to_string())),
+        _ => (held.loss()).map(|loss| lost(held, &loss.to_string())),
     }
 }
 
-fn lost(resource: &[u8], reason: &str) -> Failure {
-    // Unlike `{:?}`, this leaves the combining marks of Hindi or Thai readable.
-    let name = String::from_utf8_lossy(resource);
-    let name = name.escape_debug();
+fn lost(held: &any::Held, reason: &str) -> Failure {
+    let resource = match held {
+        any::Held::Postgres(held) => show_resource(held),
+        // Unlike `{:?}`, this leaves the combining marks of Hindi or Thai readable.
+        _ => {
+            let name = String::from_utf8_lossy(held.resource());
+            format!("\"{}\"", name.escape_debug())
+        }
+    };
     Failure::new(
         "LockLost",
-        format!("the lock on \"{name}\" was lost: {reason}"),
+        format!("the lock on {resource} was lost: {reason}"),
     )
 }

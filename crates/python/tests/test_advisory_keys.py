@@ -133,6 +133,41 @@ def test_holder_that_asks_again_is_refused_with_a_hint(client, number):
         client.lock(AdvisoryKey(number), wait=0).acquire()
 
 
+def test_messages_tell_a_key_from_a_name(postgres, session, number, logged):
+    barriers.install(session)
+
+    def messages(resource):
+        held = postgres.lock(resource, fenced=True).acquire()
+        with pytest.raises(LockHeld) as refused:
+            postgres.lock(resource, wait=0).acquire()
+
+        session.execute(
+            "SELECT pg_terminate_backend(pid) FROM pg_locks"
+            " WHERE locktype = 'advisory' AND pid <> pg_backend_pid()"
+        )
+        servers.wait_until(lambda: not held.is_held)
+        with pytest.raises(LockLost) as lost:
+            held.release()
+
+        with postgres.lock(resource, fenced=True) as newer, session.transaction():
+            barriers.fence(session, newer)
+        with pytest.raises(barriers.StaleFence) as stale, session.transaction():
+            barriers.fence(session, held)
+
+        logged(str(lost.value))
+        assert held.resources == (resource,)
+        return [str(raised.value).splitlines()[0] for raised in (refused, lost, stale)]
+
+    for resource, shown in [
+        (AdvisoryKey(number), f"advisory key {number}"),
+        (AdvisoryKey(-7, number), f"advisory key (-7, {number})"),
+        (str(number + 1), f'"{number + 1}"'),
+    ]:
+        for message in messages(resource):
+            assert shown in message
+            assert '"' not in message.replace(shown, "")
+
+
 def test_in_memory_replaces_postgres_and_steals_the_key(dead_port):
     redlock = Redlock(f"postgres://app@127.0.0.1:{dead_port}/app", prefix="app:")
 

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from .. import _native
+from .._advisory import AdvisoryKey
 from .._arguments import wrong_type
 from .._errors import ConfigurationError, Error, InvalidArgument, LockLost
 from .._held import Held
@@ -155,6 +156,7 @@ def _refusals(held: Held | None = None) -> Iterator[None]:
         match _drivers.refusal(error):
             # The QL codes are raised by the functions in `SQL`.
             case ("QL001", message, detail):
+                message = _with_advisory_key(message, held) if held else message
                 stale = StaleFence(message + (_STILL_HELD if held and held.is_held else ""))
                 stale.seen = int(detail or 0)
                 raise stale from error
@@ -164,6 +166,15 @@ def _refusals(held: Held | None = None) -> Iterator[None]:
             case ("3F000" | "42883" | "42P01", message, _) if "quorumlock" in message:
                 raise ConfigurationError(f"{message}: call barriers.install first") from error
         raise
+
+
+def _with_advisory_key(message: str, held: Held) -> str:
+    """The database has an advisory key's numbers as text, and quotes them like a name."""
+    if not isinstance(key := held.resources[0], AdvisoryKey):
+        return message
+    numbers = ", ".join(map(str, key._numbers))
+    shown = numbers if len(key._numbers) == 1 else f"({numbers})"
+    return message.replace(f'"{numbers}"', f"advisory key {shown}", 1)
 
 
 def _texts(**arguments: str) -> tuple[str, ...]:
