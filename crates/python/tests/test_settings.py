@@ -1,3 +1,7 @@
+import contextlib
+import time
+
+import psycopg
 import pytest
 import redis
 
@@ -69,6 +73,30 @@ def test_connection_limit_concerns_only_postgres(fleet, database, key, monkeypat
         pass
     with pytest.raises(ConfigurationError, match="only to PostgreSQL"):
         Redlock(fleet.urls, connection_limit=1)
+
+
+def test_idle_connections_outlast_a_burst(database, key):
+    count = "SELECT count(*) FROM pg_stat_activity WHERE pid = ANY(%s)"
+    holders = "SELECT array_agg(pid) FROM pg_locks WHERE locktype = 'advisory'"
+    redlock = Redlock(database, idle_connections=10)
+
+    with redlock, psycopg.connect(database, autocommit=True) as db:
+        with contextlib.ExitStack() as burst:
+            for number in range(12):
+                burst.enter_context(redlock.lock(f"{key}:{number}"))
+            sessions = db.execute(holders).fetchone()
+
+        servers.wait_until(lambda: db.execute(count, sessions).fetchone() <= (10,))
+        time.sleep(1.5)  # Any surplus is closed within a second.
+        assert db.execute(count, sessions).fetchone() == (10,)
+
+
+def test_bad_idle_connections_are_refused(fleet, database):
+    for count, error in [(-1, ValueError), (True, TypeError), ("2", TypeError)]:
+        with pytest.raises(error, match="idle_connections"):
+            Redlock(database, idle_connections=count)
+    with pytest.raises(ConfigurationError, match="idle_connections applies only to PostgreSQL"):
+        Redlock(fleet.urls, idle_connections=0)
 
 
 def test_bad_list_is_refused(fleet, database):
