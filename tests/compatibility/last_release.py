@@ -84,12 +84,6 @@ junit.path = "junit.xml"
     return File(config.content + profile.encode(), config.mode)
 
 
-def accept_slow_mark(check: File) -> File:
-    """0.1.7's `check` also reads the marks of today's unit tests, and would stop at `slow`."""
-    content = check.content.replace(b"grammar='^(long", b"grammar='^(slow|long")
-    return File(content, check.mode)
-
-
 def write_tree(files: dict[str, File]) -> None:
     """Leaves unchanged files alone, so that Cargo does not compile them again."""
     target = TREE / "target"
@@ -180,7 +174,6 @@ def main() -> int:
     files = combine(entries("releases.txt")[-1].split()[0])
     config = ".config/nextest.toml"
     files[config] = select(files[config], options.rust or "all()")
-    files["check"] = accept_slow_mark(files["check"])
     write_tree(files)
     failed = run_check(steps, options.python or "")
     return 0 if judge(steps, failed, may_fail, is_whole=not chosen) else 1

@@ -12,7 +12,13 @@ import pytest
 
 from releases import FIXTURES, releases_since
 
-MODULES = ["quorumlock", "quorumlock.barriers", "quorumlock.compat", "quorumlock.testing"]
+MODULES = [
+    "quorumlock",
+    "quorumlock.barriers",
+    "quorumlock.compat",
+    "quorumlock.metrics",
+    "quorumlock.testing",
+]
 PROTOCOLS = {"init", "call", "enter", "exit", "aenter", "aexit", "iter", "next", "aiter", "anext"}
 # Only the package creates these, from private objects.
 INTERNAL = {f"quorumlock.{name}.__init__" for name in ["Election", "Held", "Lock", "Observer"]}
