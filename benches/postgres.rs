@@ -1,4 +1,5 @@
 //! PostgreSQL locks against the bare statements: latency, throughput, and hand-over between processes.
+//! Bursts are compared with sqlx, which the first run compiles. The argument `bursts` measures only them.
 //!
 //! Both sides use prepared statements on warm connections and take turns; medians are compared. A
 //! hand-over is timed from before the release until the waiter's output line is read. `--check`
@@ -7,6 +8,8 @@
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]
 
+#[path = "support/bursts.rs"]
+mod bursts;
 #[path = "support/numbers.rs"]
 mod numbers;
 #[path = "support/report.rs"]
@@ -15,7 +18,7 @@ mod report;
 use numbers::{median, percentile};
 use quorumlock::postgres::Locks;
 use quorumlock::postgres::tokio_postgres::{self, Client, NoTls, Statement};
-use quorumlock_masters::{Postgres, Stopwatch};
+use quorumlock_masters::{Postgres, Relay, Rule, Stopwatch};
 use report::Report;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, ExitCode, Stdio};
@@ -200,6 +203,66 @@ async fn hand_over(server: &Postgres, url: &str) -> [f64; 2] {
     [50, 99].map(|rank| percentile(&mut took, rank))
 }
 
+/// The median wait in a burst, in milliseconds.
+async fn our_bursts(builder: quorumlock::postgres::Builder) -> f64 {
+    let locks = builder.connect().await.unwrap();
+    let acquire = |name| {
+        let lock = locks.lock(name);
+        async move {
+            let guard = lock.acquire().await.unwrap();
+            async move {
+                guard.release().await.unwrap();
+            }
+        }
+    };
+    bursts::median_wait(acquire).await
+}
+
+/// The same for a pool of sqlx, in a program whose dependencies stay out of our lock file.
+fn sqlx_bursts(url: &str) -> f64 {
+    let options = "run --quiet --release --locked --bin sqlx-bursts --target-dir target/interop/sqlx \
+                   --manifest-path tests/interop/drivers/sqlx/Cargo.toml --";
+    let output = Command::new(env!("CARGO"))
+        .args(options.split(' '))
+        .arg(url)
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .stderr(Stdio::inherit())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "the driver for sqlx failed");
+    String::from_utf8(output.stdout)
+        .unwrap()
+        .trim()
+        .parse()
+        .unwrap()
+}
+
+/// Bursts at a server that is 1 ms away and asks for a password, as one on another host would.
+fn compare_bursts(report: &mut Report) {
+    let server = Postgres::start();
+    let user = "SET password_encryption = 'scram-sha-256'; CREATE USER app PASSWORD 'secret'";
+    server.sql(user).unwrap();
+    let rules = "host all app all scram-sha-256\nhost all postgres all trust\n";
+    std::fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
+    server.sql("SELECT pg_reload_conf()").unwrap();
+
+    let relay = Relay::to(server.address());
+    relay.answers(Rule::Delay(Duration::from_millis(1)));
+    let url = format!("postgres://app:secret@{}/postgres", relay.address());
+
+    let size = usize::from(bursts::BURST_SIZE);
+    let sqlx = sqlx_bursts(&url);
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let kept = runtime.block_on(our_bursts(Locks::builder(&url).idle_connections(size)));
+    let by_default = runtime.block_on(our_bursts(Locks::builder(&url)));
+
+    println!(
+        "bursts of {size} locks, median wait: {by_default:.1} ms by default, {kept:.1} ms with \
+         idle_connections({size}); sqlx {sqlx:.1} ms"
+    );
+    report.at_most("with idle_connections, ratio to sqlx", kept / sqlx, 2.0);
+}
+
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().collect();
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -209,9 +272,15 @@ fn main() -> ExitCode {
         runtime.block_on(run_waiter(url));
         return ExitCode::SUCCESS;
     }
+
+    let mut report = Report::new();
+    compare_bursts(&mut report);
+    if arguments.iter().any(|argument| argument == "bursts") {
+        return report.finish();
+    }
+
     let server = Postgres::start();
     let url = server.url();
-    let mut report = Report::new();
     let mut bare_cycle = 0.0;
     for (name, mut builder) in [
         ("one thread", Builder::new_current_thread()),
