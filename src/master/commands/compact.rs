@@ -14,6 +14,7 @@ pub(super) struct Compact<const N: usize> {
     len: usize,
 }
 
+#[expect(clippy::panic, reason = "it runs at compile time")]
 impl<const N: usize> Compact<N> {
     pub(super) const fn new(source: &str) -> Self {
         let mut text = Self {

@@ -16,12 +16,7 @@ pub(super) fn update(
     now: u64,
     published: &mut Vec<(Vec<u8>, Vec<u8>)>,
 ) -> Answer {
-    let number = |index: usize| {
-        str::from_utf8(call.args.get(index)?)
-            .ok()?
-            .parse::<u64>()
-            .ok()
-    };
+    let number = |index| number_at(call, index);
     let ([key], [id, turn_prefix, ..], Some(lease), Some(limit), waited) =
         (call.keys, call.args, number(2), number(3), number(4))
     else {
@@ -103,6 +98,10 @@ pub(super) fn update(
     }
 
     Ok(Value::Int(i64::from(place > 0)))
+}
+
+fn number_at(call: &Call<'_>, index: usize) -> Option<u64> {
+    str::from_utf8(call.args.get(index)?).ok()?.parse().ok()
 }
 
 fn format(queue: &[Entry<'_>]) -> String {
