@@ -265,16 +265,38 @@ def test_error_reaches_the_waiter_and_the_log_without_tokens(service, key, logge
     [
         ("host/?User=app&X-Amz-Signature=" + "0f" * 32, "host/?User=app&***"),
         ("key AKIAIOSFODNN7EXAMPLE is unknown", "key *** is unknown"),
+        ("secret wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY", "secret ***"),
         ("{'token': '" + "x" * 40 + "'}", "{'token': '***'}"),
         ("no file /var/run/secrets/redis-0/token", "no file /var/run/secrets/redis-0/token"),
         ("DefaultAzureCredential got status 503", "DefaultAzureCredential got status 503"),
         ("no file \udcff", "no file ?"),
     ],
-    ids=["signature", "key", "long_word", "path", "sentence", "surrogate"],
+    ids=["signature", "key", "base64", "long_word", "path", "sentence", "surrogate"],
 )
 def test_error_loses_only_what_looks_like_a_token(text, shown):
     credentials = _credentials.Credentials(lambda: None, is_postgres=False)
     assert credentials._describe(OSError(text)).strip() == f"OSError: {shown}"
+
+
+def test_note_of_an_error_without_a_message_loses_its_token():
+    error = ValueError()
+    error.add_note("token eyJhbGciOiJIUzI1NiJ9")
+    credentials = _credentials.Credentials(lambda: None, is_postgres=False)
+    assert credentials._describe(error).split() == ["ValueError", "token", "***"]
+
+
+def test_provider_runs_under_an_event_loop_that_blocks_the_hub_of_gevent(program, fleet):
+    scenario = f"""
+    client = quorumlock.Redlock({fleet.urls!r}, credentials=lambda: None, **{PATIENT!r})
+
+    async def main():
+        async with client.lock(key, wait=30):
+            print("locked")
+
+    asyncio.run(main())
+    """
+    patch = "from gevent import monkey; monkey.patch_all(select=False)"
+    program(scenario, before=patch).finish("locked\n")
 
 
 @pytest.mark.parametrize("fault", ["blocks", "raises"])

@@ -397,6 +397,21 @@ def test_old_gevent_flushes_in_a_forked_child_and_at_exit(program, older):
     program(PRELUDE + scenario, before=f"{older('gevent', '26.7.0')}\n{GEVENT}").finish("5\n3\n")
 
 
+def test_old_gevent_reports_while_its_hub_is_blocked(program, older):
+    """As in a worker of multiprocessing that waits for its next job."""
+    scenario = """
+    block = monkey.get_original("time", "sleep")
+    use_prometheus()
+    gevent.spawn(lock, 3).join()
+
+    deadline = time.monotonic() + 30
+    while acquired() < 3 and time.monotonic() < deadline:
+        block(0.05)
+    print(acquired())
+    """
+    program(PRELUDE + scenario, before=f"{older('gevent', '26.7.0')}\n{GEVENT}").finish("3\n")
+
+
 def test_compat_on_a_redis_py_client_counts_no_locks(program):
     scenario = """
     import redis

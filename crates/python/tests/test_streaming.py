@@ -215,6 +215,7 @@ def test_each_function_that_returns_a_stream_is_warned_of_once(memory, caplog):
 def test_other_results_cause_no_warning(memory, caplog):
     results = [None, (), JSONResponse({}), flask.Response("word"), (flask.Response("word"), 200)]
     results += [(chunks(), {}), StreamingResponse]
+    results.append(functools.reduce(lambda pair, number: (pair, number), range(5000)))
     for result in results:
         assert memory.locked("k")(lambda it: it)(result) is result
 

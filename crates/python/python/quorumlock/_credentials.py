@@ -7,6 +7,7 @@ Invariants:
 3. A failure leaves this module only as text, from which tokens have been removed.
 """
 
+import asyncio
 import collections
 import functools
 import inspect
@@ -38,10 +39,11 @@ _MAX_CALLS_PER_MASTER = 4
 # The current and the previous one of the most masters that a client can have.
 _REMEMBERED_PASSWORDS = 128
 _MAX_ERROR_LENGTH = 500
-# Dots and slashes end a word, so that hosts and paths stay readable.
+# Dots and most slashes end a word, so that hosts and paths stay readable.
 _LIKE_A_TOKEN = re.compile(
     r"""
     eyJ[\w.-]+                              # a JWT
+    | (?=[a-z/]{0,9}[A-Z]) [A-Za-z\d+/]{40,} # Base64, unlike a path, soon has a capital
     | (?=[\w+=%-]{0,31}\d) [\w+=%-]{20,}    # a long word with a digit
     | [\w+=%-]{32,}                         # any longer word
     """,
@@ -119,7 +121,10 @@ class Credentials:
         return _text(user) or self._default_user, password
 
     def _describe(self, error: BaseException) -> str:
-        kind, colon, text = "".join(traceback.format_exception_only(error)).partition(":")
+        # The name of the class stays, however long it is.
+        shown = "".join(traceback.format_exception_only(error))
+        kind = shown.partition("\n")[0].partition(":")[0]
+        text = shown.removeprefix(kind)
 
         # The longest go first, since one may contain another.
         for password in sorted(self._passwords, key=len, reverse=True):
@@ -127,7 +132,7 @@ class Credentials:
 
         # The error may also quote a token that the provider never got to return.
         text = _LIKE_A_TOKEN.sub("***", text)
-        return (kind + colon + text[:_MAX_ERROR_LENGTH]).encode(errors="replace").decode()
+        return (kind + text[:_MAX_ERROR_LENGTH]).encode(errors="replace").decode()
 
 
 def _as_function_of_address(provider: object) -> Callable[[str], object]:
@@ -166,7 +171,9 @@ def _spawner() -> Spawn:
     neither use the sockets that it has opened earlier, nor start a subprocess.
     """
     monkey = sys.modules.get("gevent.monkey")
-    if monkey and monkey.is_module_patched("threading"):
+
+    # An event loop, such as uvloop, may never yield to the hub.
+    if monkey and monkey.is_module_patched("threading") and not asyncio._get_running_loop():
         import gevent
 
         # The hub of any other thread may stop running.

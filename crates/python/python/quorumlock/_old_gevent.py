@@ -14,30 +14,46 @@ from ._native import Notifier
 from ._wait import gevent_main_hub
 
 _FIXED_IN = (26, 8)
-# How often a waiting thread looks whether the hub still exists.
-_CHECK_MS = 500
+# How long the hub may take to start a function, and how often its end is checked.
+_PATIENCE_MS = 1000
+
+# The processes whose hub has yet to see a function that it was given.
+_blocked: set[int] = set()
 
 
 def call_safely(function: Callable[[], object]) -> None:
-    """Calls a function that takes the application's mutexes, if necessary in a greenlet."""
+    """Calls a function that takes the application's mutexes, if necessary in a greenlet.
+
+    If the hub is blocked, as in an idle worker of multiprocessing, this thread calls it instead.
+    """
+    pid = os.getpid()
     hub = gevent_main_hub() if _is_affected() else None
-    if hub is None or (loop := hub.loop) is None:
+    if hub is None or (loop := hub.loop) is None or pid in _blocked:
         function()
         return
 
-    done, pid = Notifier(), os.getpid()
+    done = Notifier()
+    # Only the first of the greenlet and this thread gets the function.
+    offer = iter([function])
 
     def run() -> None:
+        _blocked.discard(pid)
         try:
-            if pid == os.getpid():  # A forked child inherits the hub's callbacks.
-                function()
+            # A forked child inherits the hub's callbacks.
+            if pid == os.getpid() and (taken := next(offer, None)):
+                taken()
         finally:
             done.notify(0)
 
     # A callback of the hub must not wait for a mutex, but a greenlet may.
+    _blocked.add(pid)
     loop.run_callback_threadsafe(sys.modules["gevent"].spawn_raw, run)
-    while not done.wait(_CHECK_MS) and hub.loop is loop:
-        pass
+    while not done.wait(_PATIENCE_MS):
+        if taken := next(offer, None):
+            taken()
+            return
+        if hub.loop is not loop:
+            return
 
 
 def _is_affected() -> bool:

@@ -42,8 +42,11 @@ def warn_if_streamed(function: object, result: object) -> None:
 def _is_streamed(result: Any) -> bool:
     # Not `isinstance`, which would evaluate a lazy object.
     if type(result) is tuple and len(result) in (2, 3):  # Flask's body, status and headers.
-        return _is_streamed(result[0]) or _is_flask_generator(result)
+        return _is_streaming_response(result[0]) or _is_flask_generator(result)
+    return _is_streaming_response(result)
 
+
+def _is_streaming_response(result: Any) -> bool:
     for kind in type(result).__mro__:
         name = (getattr(kind, "__module__", None), kind.__name__)
         if name in _ALWAYS_STREAMED:
