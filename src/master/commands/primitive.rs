@@ -2,7 +2,7 @@
 //!
 //! The engine handles quorums, validity, rollback and retries for any [`Primitive`].
 //!
-//! Invariants, with their rules in `docs/guarantees.md`:
+//! Invariants, with their rules in `docs/verification.md`:
 //! 1. A plain acquisition of one key is exactly `SET key token NX PX ttl` (R6).
 //! 2. Every delete compares the token, and is self-contained: never a script's hash (R9, R21).
 //! 3. An extension never shortens an expiry and never creates a key (R16).

@@ -431,7 +431,7 @@ async fn bounded<T>(
     })
 }
 
-/// Shows only the address, never credentials (rule R29 in `docs/guarantees.md`).
+/// Shows only the address, never credentials (rule R29 in `docs/verification.md`).
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
