@@ -266,7 +266,7 @@ mod tests {
             });
             let error = Error::of_masters(
                 ErrorKind::Unreachable,
-                &Keys::of(Vec::new()),
+                Keys::of(Vec::new()),
                 answers.collect(),
             );
             assert_eq!(

@@ -52,7 +52,7 @@ impl Redlock {
             "the key may be gone on any master that the delete has reached"
         };
 
-        let error = |kind, answers| Error::of_masters(kind, &Keys::One(resource), answers);
+        let error = |kind, answers| Error::of_masters(kind, Keys::One(resource), answers);
         if has_fault(&answers, FaultKind::WrongType) {
             Err(error(ErrorKind::NotALock, answers))
         } else if has_quorum(&answers) {
