@@ -147,7 +147,7 @@ parts=(
   'laboratory: simulations searches playground'
   'random: client_search wide_properties fuzzing'
   'mutations: planted_mutations'
-  'speed: benchmarks comparison grey allocations rslock_report_card python_benchmark'
+  'speed: benchmarks comparison distant grey allocations rslock_report_card python_benchmark'
   'packaging: no_crypto_provider book python_installs image each_feature oldest_rust verified_packages dependencies'
   'platforms: workflows platforms arm64'
   'newcomer: debian'
@@ -258,10 +258,11 @@ step_benchmarks() { cargo bench --no-fail-fast -p quorumlock --features postgres
 # A workspace of its own, so that the libraries it measures stay out of our lock file.
 comparison=(--manifest-path benches/comparison/Cargo.toml)
 step_comparison() { cargo run --release "${comparison[@]}" -- --check; }
+step_distant() { cargo run --release "${comparison[@]}" --features postgres --bin distant -- --check; }
 step_grey() { cargo run --release "${comparison[@]}" --bin grey -- --check; }
 step_allocations() { cargo run --release "${comparison[@]}" --bin allocations -- --check; }
 step_rslock_report_card() {
-  cargo clippy "${comparison[@]}" -- -D warnings
+  cargo clippy "${comparison[@]}" --all-features -- -D warnings
   cargo build --release "${comparison[@]}" --bin rslock-driver
   cargo run --release -- study client -- "${CARGO_TARGET_DIR:-benches/comparison/target}/release/rslock-driver"
 }
