@@ -61,6 +61,35 @@ async fn each_new_connection_reads_the_masters_file() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
+async fn the_masters_file_may_get_a_password_before_the_server_does() {
+    let (server, url) = server_with_passwords();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("masters");
+    let builder = Locks::builder(url("app:first")).keep_idle(Duration::ZERO);
+    let builder = __private::reread_masters_file(builder, file.clone());
+    let locks = builder.connect_timeout(secs(60)).connect().await.unwrap();
+
+    // Each lock stays held, so that the next needs a new connection.
+    let mut guards = Vec::new();
+    for next in ["second", "third"] {
+        fs::write(&file, url(&format!("app:{next}"))).unwrap();
+        let before = locks.lock(format!("before {next}")).acquire().await;
+        guards.push(before.unwrap());
+
+        let alter = format!("ALTER USER app PASSWORD '{next}'");
+        server.sql(&alter).unwrap();
+        let after = locks.lock(format!("after {next}")).acquire().await;
+        guards.push(after.unwrap());
+    }
+
+    server.sql("ALTER USER app PASSWORD 'unknown'").unwrap();
+    fs::write(&file, url("app:wrong")).unwrap();
+    let error = completes(locks.lock("job").acquire()).await.unwrap_err();
+    assert!(error.to_string().contains("28P01"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_provider_that_blocks_is_awaited_only_after_a_refusal() {
     let (server, url) = server_with_passwords();
     let (vault, secret) = watch::channel(Some("first"));

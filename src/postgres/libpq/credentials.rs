@@ -9,9 +9,10 @@ use crate::config::credentials::{CredentialsCache, Provider};
 use crate::config::{Credentials, MasterList};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::one_line;
+use crate::postgres::locked;
 use std::future::ready;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// How long a connection waits for the provider before it tries the previous credentials. This is
@@ -21,14 +22,15 @@ const PROVIDER_HEAD_START: Duration = Duration::from_millis(250);
 /// The source of each new connection's user and password. What it omits comes from the URL.
 pub(crate) struct Rotation {
     cache: Arc<CredentialsCache>,
-    is_file: bool,
+    /// With a masters file, the login that the server last accepted.
+    accepted: Option<Mutex<Credentials>>,
 }
 
 impl Rotation {
     pub(crate) fn of_provider(provider: Provider, address: String) -> Self {
         Self {
             cache: Arc::new(CredentialsCache::with_latest(provider, 0, address, None)),
-            is_file: false,
+            accepted: None,
         }
     }
 
@@ -38,7 +40,7 @@ impl Rotation {
         let of_url = Some(Credentials::default());
         Self {
             cache: Arc::new(CredentialsCache::with_latest(provider, 0, address, of_url)),
-            is_file: true,
+            accepted: Some(Mutex::default()),
         }
     }
 
@@ -50,6 +52,8 @@ impl Rotation {
         timeout: Duration,
         connect_as: impl Fn(Credentials) -> F,
     ) -> Result<T, Fault> {
+        let connect_as = |login| self.connect_or_fall_back(login, &connect_as);
+
         self.cache.refresh();
         if let Ok(fresh) = self.cache.refreshed(PROVIDER_HEAD_START).await {
             return connect_as(fresh).await;
@@ -60,21 +64,52 @@ impl Rotation {
             return connect_as(fresh.map_err(|cause| unavailable(&cause))?).await;
         };
         let refusal = match connect_as(previous.clone()).await {
-            // A proxy may refuse a login with a code of its own.
-            Err(fault) if matches!(fault.kind(), FaultKind::Auth | FaultKind::Server) => fault,
+            Err(fault) if may_refuse_login(&fault) => fault,
             outcome => return outcome,
         };
 
         match self.cache.refreshed(timeout).await {
             Ok(fresh) if fresh != previous => connect_as(fresh).await,
             // A provider may recover, so a wait goes on. A broken file needs an operator.
-            Err(cause) if refusal.kind() == FaultKind::Auth => Err(match self.is_file {
+            Err(cause) if refusal.kind() == FaultKind::Auth => Err(match self.accepted.is_some() {
                 true => refusal.followed_by(&one_line(&cause)),
                 false => unavailable(&cause),
             }),
             Ok(_) | Err(_) => Err(refusal),
         }
     }
+
+    /// Tries `login`, and after a refusal the last accepted one from the masters file.
+    ///
+    /// A role has only one password, so a rotation without a gap must change the file first.
+    async fn connect_or_fall_back<T, F: Future<Output = Result<T, Fault>>>(
+        &self,
+        login: Credentials,
+        connect_as: &impl Fn(Credentials) -> F,
+    ) -> Result<T, Fault> {
+        let Some(accepted) = &self.accepted else {
+            return connect_as(login).await;
+        };
+
+        let refusal = match connect_as(login.clone()).await {
+            Ok(connection) => {
+                *locked(accepted) = login;
+                return Ok(connection);
+            }
+            Err(fault) => fault,
+        };
+
+        let previous = locked(accepted).clone();
+        if previous == login || !may_refuse_login(&refusal) {
+            return Err(refusal);
+        }
+        connect_as(previous).await.map_err(|_| refusal)
+    }
+}
+
+/// A proxy may refuse a login with a code of its own.
+fn may_refuse_login(fault: &Fault) -> bool {
+    matches!(fault.kind(), FaultKind::Auth | FaultKind::Server)
 }
 
 fn unavailable(cause: &str) -> Fault {
