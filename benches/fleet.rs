@@ -1,0 +1,292 @@
+//! What a fleet of 10, 100 and 1,000 client processes costs the busiest server.
+//!
+//! Each handle stands for one process, since it has a thread and connections of its own. The costs
+//! of waiters and locks are what they add to those of the idle handles.
+//!
+//! The argument `masters` selects three plain masters, and `group` a primary with two replicas.
+//! `--check` exits with 1 if a limit is missed.
+
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
+#![expect(clippy::print_stdout, reason = "prints its results")]
+
+#[path = "support/report.rs"]
+#[expect(dead_code, reason = "every limit is an upper one")]
+mod report;
+#[path = "support/usage.rs"]
+mod usage;
+
+use quorumlock::{Lock, Redlock};
+use quorumlock_masters::{Fleet, Group, Server, Stopwatch};
+use report::Report;
+use rustix::process::{Resource, getrlimit, setrlimit};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use usage::{Usage, connections};
+
+const SIZES: [u32; 3] = [10, 100, 1_000];
+/// As long as the longest pause between a waiter's attempts.
+const WINDOW: Duration = Duration::from_secs(5);
+/// Longer than it takes for subscriptions to close, and for queue entries to expire.
+const SETTLE: Duration = Duration::from_millis(2_500);
+/// Above the default, because all handles share one host's cores, and many can wake at once.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Limits on the commands that one kind of deployment runs.
+struct Limits {
+    idle_second: f64,
+    standby_second: f64,
+    cycle: f64,
+    extension: f64,
+}
+
+const MASTERS: Limits = Limits {
+    idle_second: 0.1,
+    standby_second: 8.0,
+    cycle: 6.0,
+    extension: 5.0,
+};
+
+const GROUP: Limits = Limits {
+    idle_second: 5.5,
+    standby_second: 10.0,
+    cycle: 17.0,
+    extension: 12.0,
+};
+
+/// The costs at one size of the fleet.
+struct Costs {
+    /// For a handle and a second.
+    idle: Usage,
+    idle_connections: f64,
+    /// For a waiter and a second.
+    standby: Usage,
+    standby_connections: f64,
+    extension: Usage,
+    cycle: Usage,
+    contended_cycle: Usage,
+}
+
+/// The handles, and the servers that answer them.
+struct Clients<'a> {
+    servers: &'a [Server],
+    handles: Vec<Redlock>,
+}
+
+impl Clients<'_> {
+    fn count(&self) -> u32 {
+        self.handles.len().try_into().unwrap()
+    }
+
+    fn own_locks(&self) -> impl Iterator<Item = Lock> {
+        let handles = self.handles.iter().enumerate();
+        handles.map(|(index, handle)| handle.lock(format!("order:{index}")))
+    }
+
+    fn common_locks(&self, name: &str) -> impl Iterator<Item = Lock> {
+        self.handles.iter().map(move |handle| handle.lock(name))
+    }
+
+    async fn watch(&self) -> Usage {
+        Usage::watch(self.servers, WINDOW).await
+    }
+
+    /// `unused` is the usage of the servers without any client.
+    async fn measure(&self, unused: Usage) -> Costs {
+        let count = f64::from(self.count());
+        sleep(SETTLE).await;
+        let idle = self.watch().await;
+        let idle_connections = connections(self.servers) / count;
+
+        let extension = self.extensions(idle).await;
+        // A thousand cycles a second in all, so that the clients' CPU time is no limit.
+        let hold = Duration::from_millis(self.count().into());
+        let cycle = self.cycles(self.own_locks(), hold, idle).await;
+        let (standby, standby_connections) = self.standbys(idle).await;
+        let hold = Duration::from_millis(1);
+        let contended_cycle = self.cycles(self.common_locks("hot"), hold, idle).await;
+
+        Costs {
+            idle: idle.beyond(unused).per(count),
+            idle_connections,
+            standby,
+            standby_connections,
+            extension,
+            cycle,
+            contended_cycle,
+        }
+    }
+
+    /// The cost of an extension, while each handle holds one lock.
+    async fn extensions(&self, idle: Usage) -> Usage {
+        // A lock is extended after a third of its TTL, so each is extended twice in the window.
+        let interval = WINDOW / 2;
+        let mut guards = Vec::new();
+        for lock in self.own_locks() {
+            guards.push(lock.ttl(3 * interval).acquire().await.unwrap());
+            // Processes are not in step, so the server cannot serve them in batches.
+            sleep(interval / 2 / self.count()).await;
+        }
+
+        let usage = self.watch().await.beyond(idle);
+        for guard in guards {
+            assert!(guard.is_held());
+            guard.release().await.unwrap();
+        }
+        usage.per(f64::from(self.count()) / interval.as_secs_f64())
+    }
+
+    /// The cost of an acquisition with its release, while each handle repeats them.
+    async fn cycles(
+        &self,
+        locks: impl Iterator<Item = Lock>,
+        hold: Duration,
+        idle: Usage,
+    ) -> Usage {
+        let cycles = Arc::new(AtomicU32::new(0));
+        let mut tasks = JoinSet::new();
+        for (index, lock) in (0..).zip(locks) {
+            let (cycles, delay) = (Arc::clone(&cycles), hold * index / self.count());
+            tasks.spawn(async move {
+                sleep(delay).await;
+                loop {
+                    lock.clone().while_held(|_| sleep(hold)).await.unwrap();
+                    cycles.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        sleep(SETTLE).await;
+
+        cycles.store(0, Ordering::Relaxed);
+        let usage = self.watch().await.beyond(idle);
+        let rate = f64::from(cycles.load(Ordering::Relaxed)) / WINDOW.as_secs_f64();
+        println!("  {rate:.0} cycles/s with holds of {hold:?}");
+
+        assert!(tasks.try_join_next().is_none(), "a request failed");
+        tasks.shutdown().await;
+        sleep(SETTLE).await;
+        usage.per(rate)
+    }
+
+    /// The cost of a waiter for a second, and the connections of its handle, while all wait for one lock.
+    async fn standbys(&self, idle: Usage) -> (Usage, f64) {
+        let leader = self.handles[0].lock("leader").acquire().await.unwrap();
+        let mut standbys = JoinSet::new();
+        for lock in self.common_locks("leader").skip(1) {
+            standbys.spawn(lock.acquire());
+            // Processes start one after another, and so do not renew their places in step.
+            sleep(WINDOW / self.count()).await;
+        }
+        // Until the waiters' pauses have grown to their full length.
+        sleep(WINDOW).await;
+
+        let usage = self.watch().await.beyond(idle);
+        let connections = connections(self.servers) / f64::from(self.count());
+
+        assert!(leader.is_held());
+        let watch = Stopwatch::start();
+        leader.release().await.unwrap();
+        let _successor = standbys.join_next().await.unwrap().unwrap().unwrap();
+        println!("  hand-over to a standby in {:.0?}", watch.elapsed());
+
+        standbys.shutdown().await;
+        (usage.per(f64::from(self.count() - 1)), connections)
+    }
+}
+
+fn print(costs: &Costs) {
+    println!("  an idle handle, each second {}", costs.idle);
+    println!("  a standby, each second      {}", costs.standby);
+    println!("  an extension                {}", costs.extension);
+    println!("  a cycle on its own name     {}", costs.cycle);
+    println!("  a cycle on the common name  {}", costs.contended_cycle);
+}
+
+fn check_counts(costs: &Costs, limits: &Limits, report: &mut Report) {
+    report.at_most("connections of an idle handle", costs.idle_connections, 1.0);
+    report.at_most("connections of a standby", costs.standby_connections, 2.0);
+    report.at_most("bytes that an idle handle writes", costs.idle.written, 0.0);
+    for (what, usage, limit) in [
+        ("an idle handle's second", costs.idle, limits.idle_second),
+        ("a standby's second", costs.standby, limits.standby_second),
+        ("an extension", costs.extension, limits.extension),
+        ("a cycle", costs.cycle, limits.cycle),
+    ] {
+        report.at_most(&format!("commands of {what}"), usage.commands, limit);
+    }
+}
+
+/// What a standby or an uncontended lock costs must not grow with the fleet.
+fn check_growth(small: &Costs, large: &Costs, report: &mut Report) {
+    let mut check = |what, amount: fn(&Costs) -> f64, limit| {
+        let what = format!("{what}, relative to a tenth of the fleet");
+        report.at_most(&what, amount(large) / amount(small), limit);
+    };
+    check("a standby's writes", |costs| costs.standby.written, 1.5);
+    check("a standby's commands", |costs| costs.standby.commands, 1.5);
+    check("a cycle's commands", |costs| costs.cycle.commands, 1.5);
+}
+
+async fn run(urls: &[String], servers: &[Server], limits: &Limits, report: &mut Report) {
+    let mut clients = Clients {
+        servers,
+        handles: Vec::new(),
+    };
+    let unused = clients.watch().await;
+
+    let mut smaller = None;
+    for size in SIZES {
+        println!("{size} handles");
+        while clients.count() < size {
+            let builder = Redlock::builder().masters(urls.to_vec());
+            let handle = builder.attempt_timeout(TIMEOUT).connect().await.unwrap();
+            clients.handles.push(handle);
+        }
+
+        let costs = clients.measure(unused).await;
+        print(&costs);
+        check_counts(&costs, limits, report);
+        if let Some(smaller) = &smaller {
+            check_growth(smaller, &costs, report);
+        }
+        smaller = Some(costs);
+    }
+}
+
+/// A thousand handles need about ten thousand descriptors.
+fn raise_descriptor_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).unwrap();
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    raise_descriptor_limit();
+    let selected = Vec::from_iter(std::env::args().skip(1).filter(|arg| !arg.starts_with('-')));
+    let wanted = |name| selected.is_empty() || selected.iter().any(|arg| arg == name);
+    let settings = Server::builder()
+        .persistent()
+        .args(["--auto-aof-rewrite-percentage", "0"]);
+    let mut report = Report::new();
+
+    if wanted("masters") {
+        println!("Three masters");
+        let fleet = Fleet::with(3, |_| settings.clone()).unwrap();
+        run(&fleet.urls(), &fleet, &MASTERS, &mut report).await;
+    }
+
+    if wanted("group") {
+        println!("A primary with two replicas");
+        let group = Group::with(2, &settings);
+        let operator = Redlock::connect([group.url(0)]).await.unwrap();
+        operator.admit_masters(&[0]).await.unwrap();
+        operator.close(SETTLE).await;
+        drop(operator);
+        run(&[group.url(0)], &group[..1], &GROUP, &mut report).await;
+    }
+    report.finish()
+}
