@@ -5,6 +5,7 @@
 
 use super::fault::from_postgres;
 use super::key::{LABEL_PREFIX, LockId, ServerKey};
+use super::libpq::close_notify::CloseNotify;
 use super::libpq::transport::{Connection, Target};
 use super::limit::Slot;
 use super::locked;
@@ -50,8 +51,8 @@ pub(super) struct Session {
     /// The server's limit without the connections that it reserves for administrators.
     pub(super) unreserved_connections: usize,
     pub(super) has_plpgsql: bool,
-    /// It is encrypted, although the URL does not require that.
-    pub(super) has_optional_tls: bool,
+    /// Present if it is encrypted, although the URL does not require that.
+    pub(super) optional_tls: Option<CloseNotify>,
     /// The server has warned that it stopped waiting for a standby to confirm a commit.
     pub(super) unreplicated: Arc<AtomicBool>,
     /// Its share of the handle's limit, unless it is idle or closed.
@@ -119,7 +120,7 @@ impl Session {
             max_connections: 0,
             unreserved_connections: 0,
             has_plpgsql: false,
-            has_optional_tls: false,
+            optional_tls: None,
             unreplicated: Arc::clone(&unreplicated),
             slot: Mutex::default(),
             prepared: Vec::new(),
@@ -341,6 +342,9 @@ impl Session {
 
     /// Closes the connection now, even if other processes have duplicates of its socket.
     pub(super) fn close(&self) {
+        if let Some(close_notify) = &self.optional_tls {
+            close_notify.send();
+        }
         self.socket.shutdown(Shutdown::Both).unwrap_or(());
         *locked(&self.slot) = None;
     }

@@ -73,14 +73,26 @@ async fn the_masters_file_may_get_a_password_before_the_server_does() {
     let mut guards = Vec::new();
     for next in ["second", "third"] {
         fs::write(&file, url(&format!("app:{next}"))).unwrap();
-        let before = locks.lock(format!("before {next}")).acquire().await;
-        guards.push(before.unwrap());
+        let refusals = || server.log().matches("authentication failed").count();
+        let earlier = refusals();
+        for number in 0..3 {
+            let before = locks.lock(format!("{number} before {next}")).acquire();
+            guards.push(before.await.unwrap());
+        }
+        assert_eq!(refusals(), earlier + 1);
 
         let alter = format!("ALTER USER app PASSWORD '{next}'");
         server.sql(&alter).unwrap();
         let after = locks.lock(format!("after {next}")).acquire().await;
         guards.push(after.unwrap());
     }
+
+    let unfinished = "CREATE USER next PASSWORD 'next'; \
+                      REVOKE CONNECT ON DATABASE postgres FROM PUBLIC; \
+                      GRANT CONNECT ON DATABASE postgres TO app";
+    server.sql(unfinished).unwrap();
+    fs::write(&file, url("next:next")).unwrap();
+    guards.push(locks.lock("next").acquire().await.unwrap());
 
     server.sql("ALTER USER app PASSWORD 'unknown'").unwrap();
     fs::write(&file, url("app:wrong")).unwrap();

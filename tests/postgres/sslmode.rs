@@ -274,8 +274,8 @@ async fn a_silent_server_is_not_tried_again_in_plaintext() {
 #[ignore = "needs postgres"]
 async fn a_proxy_that_breaks_tls_still_passes_plaintext() {
     let server = Postgres::shared();
-    // It hangs up, or stalls or babbles in the handshake.
-    for reply in ["", "S", "S and no TLS"] {
+    // It hangs up, ignores the request, or stalls or babbles in the handshake.
+    for reply in [None, Some(""), Some("S"), Some("S and no TLS")] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (own, target) = (listener.local_addr().unwrap(), server.address());
         let serve = move |mut client: TcpStream| async move {
@@ -284,7 +284,7 @@ async fn a_proxy_that_breaks_tls_still_passes_plaintext() {
                 let mut backend = TcpStream::connect(target).await?;
                 backend.write_u32(length).await?;
                 copy_bidirectional(&mut client, &mut backend).await?;
-            } else if !reply.is_empty() {
+            } else if let Some(reply) = reply {
                 client.write_all(reply.as_bytes()).await?;
                 client.read_to_end(&mut Vec::new()).await?;
             }
@@ -301,8 +301,36 @@ async fn a_proxy_that_breaks_tls_still_passes_plaintext() {
             .url()
             .replace(&target.to_string(), &own.to_string());
         let locks = Locks::builder(url).connect_timeout(secs(3)).connect().await;
-        drop(locks.unwrap().lock("a").try_acquire().await.unwrap());
+        let locks = locks.unwrap();
+        let _guard = completes(locks.lock("a").acquire()).await.unwrap();
+
+        // This needs a new connection, and cannot outlast another stall.
+        drop(locks.lock("b").wait(secs(2)).acquire().await.unwrap());
     }
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn the_server_logs_no_error_for_a_closed_session() {
+    let server = tls_server();
+    let sessions = "SELECT count(*) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
+                    WHERE ssl AND application_name LIKE 'quorumlock%'";
+
+    for closes in [true, false] {
+        let locks = Locks::connect(server.url()).await.unwrap();
+        let guard = locks.lock("a").acquire().await.unwrap();
+        assert_eq!(encryption_of_locks(&server), TLS);
+        guard.release().await.unwrap();
+        drop(guard);
+
+        if closes {
+            locks.close(secs(20)).await;
+        }
+        drop(locks);
+        let have_ended = || server.sql(sessions).unwrap() == "0";
+        assert!(quorumlock_masters::eventually(secs(30), have_ended));
+    }
+    assert!(!server.log().contains("from client"), "{}", server.log());
 }
 
 #[tokio::test]

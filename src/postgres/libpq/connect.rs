@@ -102,7 +102,9 @@ impl Connector {
         let (target, token) = (&session.target, session.client.cancel_token());
         let socket = target.open(&self.config).await?;
         match &self.optional_tls {
-            Some(tls) if session.has_optional_tls => tls.cancel(token, socket, &target.name).await,
+            Some(tls) if session.optional_tls.is_some() => {
+                tls.cancel(token, socket, &target.name).await
+            }
             _ => {
                 self.handshake(target)
                     .cancel(token, socket, &target.name)

@@ -22,15 +22,15 @@ const PROVIDER_HEAD_START: Duration = Duration::from_millis(250);
 /// The source of each new connection's user and password. What it omits comes from the URL.
 pub(crate) struct Rotation {
     cache: Arc<CredentialsCache>,
-    /// With a masters file, the login that the server last accepted.
-    accepted: Option<Mutex<Credentials>>,
+    /// Present with a masters file.
+    history: Option<Mutex<History>>,
 }
 
 impl Rotation {
     pub(crate) fn of_provider(provider: Provider, address: String) -> Self {
         Self {
             cache: Arc::new(CredentialsCache::with_latest(provider, 0, address, None)),
-            accepted: None,
+            history: None,
         }
     }
 
@@ -40,7 +40,7 @@ impl Rotation {
         let of_url = Some(Credentials::default());
         Self {
             cache: Arc::new(CredentialsCache::with_latest(provider, 0, address, of_url)),
-            accepted: Some(Mutex::default()),
+            history: Some(Mutex::default()),
         }
     }
 
@@ -71,7 +71,7 @@ impl Rotation {
         match self.cache.refreshed(timeout).await {
             Ok(fresh) if fresh != previous => connect_as(fresh).await,
             // A provider may recover, so a wait goes on. A broken file needs an operator.
-            Err(cause) if refusal.kind() == FaultKind::Auth => Err(match self.accepted.is_some() {
+            Err(cause) if refusal.kind() == FaultKind::Auth => Err(match self.history.is_some() {
                 true => refusal.followed_by(&one_line(&cause)),
                 false => unavailable(&cause),
             }),
@@ -79,7 +79,7 @@ impl Rotation {
         }
     }
 
-    /// Tries `login`, and after a refusal the last accepted one from the masters file.
+    /// Tries `login`, and the last accepted one from the masters file if the server refuses it.
     ///
     /// A role has only one password, so a rotation without a gap must change the file first.
     async fn connect_or_fall_back<T, F: Future<Output = Result<T, Fault>>>(
@@ -87,29 +87,53 @@ impl Rotation {
         login: Credentials,
         connect_as: &impl Fn(Credentials) -> F,
     ) -> Result<T, Fault> {
-        let Some(accepted) = &self.accepted else {
+        let Some(history) = &self.history else {
             return connect_as(login).await;
         };
 
-        let refusal = match connect_as(login.clone()).await {
-            Ok(connection) => {
-                *locked(accepted) = login;
-                return Ok(connection);
-            }
-            Err(fault) => fault,
+        let [first, second] = locked(history).order(login);
+        let outcome = connect_as(first.clone()).await;
+        locked(history).record(&first, &outcome);
+        let refusal = match outcome {
+            Err(fault) if may_refuse_login(&fault) && first != second => fault,
+            outcome => return outcome,
         };
 
-        let previous = locked(accepted).clone();
-        if previous == login || !may_refuse_login(&refusal) {
-            return Err(refusal);
-        }
-        connect_as(previous).await.map_err(|_| refusal)
+        let outcome = connect_as(second.clone()).await;
+        locked(history).record(&second, &outcome);
+        outcome.map_err(|_| refusal)
     }
 }
 
-/// A proxy may refuse a login with a code of its own.
+/// What the server last made of the logins from a masters file.
+#[derive(Default)]
+struct History {
+    accepted: Credentials,
+    refused: Option<Credentials>,
+}
+
+impl History {
+    /// A login that was refused goes last, since refusals are logged and may lock the role out.
+    fn order(&self, login: Credentials) -> [Credentials; 2] {
+        match self.refused.as_ref() == Some(&login) {
+            true => [self.accepted.clone(), login],
+            false => [login, self.accepted.clone()],
+        }
+    }
+
+    fn record<T>(&mut self, login: &Credentials, outcome: &Result<T, Fault>) {
+        match outcome {
+            Ok(_) => self.accepted = login.clone(),
+            Err(fault) if may_refuse_login(fault) => self.refused = Some(login.clone()),
+            Err(_) => {}
+        }
+    }
+}
+
+/// A role may also lack the right to connect, and a proxy may refuse with a code of its own.
 fn may_refuse_login(fault: &Fault) -> bool {
-    matches!(fault.kind(), FaultKind::Auth | FaultKind::Server)
+    use FaultKind::{Auth, NoPermission, Server};
+    matches!(fault.kind(), Auth | NoPermission | Server)
 }
 
 fn unavailable(cause: &str) -> Fault {

@@ -1,5 +1,6 @@
 //! Connects to a server as libpq does: its settings, transports and TLS.
 
+pub(super) mod close_notify;
 pub(super) mod config;
 pub(super) mod connect;
 pub(super) mod conninfo;

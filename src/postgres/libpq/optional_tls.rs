@@ -5,9 +5,12 @@
 //!    handshake or a refusal; this also falls back after an error of the client, such as a missing password.
 //! 2. The time spent on TLS counts against no timeout. It is excused only once the server has
 //!    answered, so a silent server fails as early as without TLS.
+//! 3. A path that stalls TLS costs a handle one timeout. Later logins begin in plaintext, unless TLS has
+//!    ever worked.
 //!
 //! The request for TLS is sent here, because the driver reveals neither its answer nor its duration.
 
+use super::close_notify;
 use super::login::{Login, Opened};
 use super::transport::{Connection, Handshake, Socket, into_stream};
 use crate::master::{Fault, FaultKind};
@@ -18,6 +21,7 @@ use crate::quorum::Moment;
 use crate::sys::clock;
 use std::convert::Infallible;
 use std::future::{Ready, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -41,6 +45,8 @@ pub(crate) struct OptionalTls {
     preference: Preference,
     /// When a login last reported the time that TLS has cost it, and that time.
     delay: Mutex<(Moment, Duration)>,
+    has_stalled: AtomicBool,
+    has_worked: AtomicBool,
 }
 
 /// Why there is no session over TLS.
@@ -63,6 +69,8 @@ impl OptionalTls {
             connector,
             preference,
             delay: Mutex::new((Moment::ZERO, Duration::ZERO)),
+            has_stalled: AtomicBool::new(false),
+            has_worked: AtomicBool::new(false),
         }
     }
 
@@ -84,9 +92,17 @@ impl OptionalTls {
     }
 
     pub(super) async fn log_in(&self, login: &Login<'_>) -> Result<Session, Fault> {
+        let stalls =
+            self.has_stalled.load(Ordering::Relaxed) && !self.has_worked.load(Ordering::Relaxed);
         match self.preference {
-            Preference::Tls => self.tls_first(login).await,
-            Preference::Plaintext => self.plaintext_first(login).await,
+            Preference::Tls if !stalls => self.tls_first(login).await,
+            Preference::Tls | Preference::Plaintext => self.plaintext_first(login).await,
+        }
+    }
+
+    fn note_stall(&self, fault: &Fault) {
+        if fault.kind() == FaultKind::Timeout {
+            self.has_stalled.store(true, Ordering::Relaxed);
         }
     }
 
@@ -119,6 +135,7 @@ impl OptionalTls {
 
         let began = clock::now();
         let reply = with_timeout(opened.time_left, request_tls(&mut opened.stream)).await;
+        let reply = reply.inspect_err(|fault| self.note_stall(fault));
         let is_offered = reply.map_err(|fault| classify(fault, Failure::Handshake))?;
         self.excuse(began);
         if !is_offered {
@@ -137,8 +154,12 @@ impl OptionalTls {
         let socket = opened.stream;
         let handshake = async move { tls.connect(socket).await.map_err(from_io) };
         let stream = login.worker.run(limit, handshake).await;
+        let stream = stream.inspect_err(|fault| self.note_stall(fault));
+        let (stream, close_notify) = close_notify::share(stream.map_err(Failure::Handshake)?);
+        self.has_worked.store(true, Ordering::Relaxed);
+
         let encrypted = Opened {
-            stream: stream.map_err(Failure::Handshake)?,
+            stream,
             duplicate: opened.duplicate,
             time_left: opened.time_left,
         };
@@ -148,7 +169,7 @@ impl OptionalTls {
             .finish(encrypted, start_encrypted)
             .await
             .map_err(|fault| classify(fault, Failure::Login))?;
-        session.has_optional_tls = true;
+        session.optional_tls = Some(close_notify);
         Ok(session)
     }
 
