@@ -348,8 +348,8 @@ fn load(times: &Times, report: &mut Report) {
             |(after, before): (&u64, &u64)| (after - before) as f64 / times.load.as_secs_f64();
         let mut rates: Vec<f64> = after.iter().zip(&before).map(rate).collect();
         rates.sort_by(|a, b| b.total_cmp(a));
-        // A renewal counts as four commands: EVAL, and TIME, GET and SET inside it.
-        report.at_most("commands/s on the queue's master", rates[0], 300.0);
+        // A renewal counts as five commands: EVAL, and TIME, GET, SETRANGE and PEXPIRE inside it.
+        report.at_most("commands/s on the queue's master", rates[0], 375.0);
         report.at_most("commands/s on the busiest other master", rates[1], 50.0);
     });
 }
