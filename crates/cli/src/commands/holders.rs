@@ -1,6 +1,6 @@
 //! `quorumlock status` of a PostgreSQL server: which sessions hold a lock there, and its last period.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorumlock::postgres::{Holder, Key, Locks};
 use quorumlock::{Answer as Reply, Error, Fault, FaultKind};
@@ -62,6 +62,9 @@ pub(crate) async fn holders(
         texts.push(format!("{name}: {text}{}", describe_period(&last_period)));
         values.push(to_json(&resource, verdict, &found, &last_period));
     }
+
+    // The server would log a TLS connection that just ends with the process.
+    let _remaining = locks.close(Duration::ZERO).await;
     Ok(Answer {
         text: texts.join("\n"),
         json: Some(json!({"resources": values})),
