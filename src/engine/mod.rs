@@ -18,10 +18,9 @@ mod shared;
 mod tasks;
 mod thread;
 
-pub(crate) use caller::{Subscription, Ticket, WriterMark};
+pub(crate) use caller::{Acquisition, OnRefusal, Room, Slots, Subscription};
 pub(crate) use shared::{
-    AcquireRequest, Ahead, Core, LockState, Lookup, Mailbox, Obstacle, QueueEntry, Refusal, Report,
-    Settings, Sighting, Trust,
+    AcquireRequest, Core, LockState, Lookup, Mailbox, Report, Settings, Sighting, Trust,
 };
 pub use shared::{
     Attempts, Clearance, Diagnosis, DisabledFeature, Membership, PendingCleanup, WakeUps,

@@ -23,12 +23,9 @@ mod nesting;
 mod owner;
 mod parts;
 mod period;
-mod readers;
 #[cfg(feature = "calendar")]
 mod schedule;
-mod semaphore;
 mod status;
-mod wait;
 
 mod clearance;
 mod force;
@@ -57,5 +54,3 @@ pub(crate) use run::{RunGuard, run_under};
 #[cfg(feature = "calendar")]
 pub use schedule::Schedule;
 pub use status::{MasterStatus, Status, Verdict};
-#[cfg(feature = "postgres")]
-pub(crate) use wait::OnRefusal;

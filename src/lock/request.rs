@@ -2,9 +2,7 @@
 
 use super::guard::Guard;
 use super::nesting::Nesting;
-use super::semaphore::Slots;
-use super::wait::{Acquisition, OnRefusal, Room};
-use crate::engine::{AcquireRequest, EngineHandle};
+use crate::engine::{AcquireRequest, Acquisition, EngineHandle, OnRefusal, Room, Slots};
 use crate::error::Error;
 #[cfg(doc)]
 use crate::error::ErrorKind;

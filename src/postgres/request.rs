@@ -6,8 +6,9 @@ use super::guard::{Guard, Held};
 use super::key::Key;
 use super::periods::Lookups;
 use super::pool::Pool;
+use crate::engine::OnRefusal;
 use crate::error::Error;
-use crate::lock::{OnRefusal, RunError, run_under};
+use crate::lock::{RunError, run_under};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,9 +3,7 @@
 mod acquire;
 mod release;
 mod subscriptions;
-mod ticket;
-mod writer_mark;
+mod wait;
 
 pub(crate) use subscriptions::Subscription;
-pub(crate) use ticket::Ticket;
-pub(crate) use writer_mark::WriterMark;
+pub(crate) use wait::{Acquisition, OnRefusal, Room, Slots};

@@ -26,12 +26,12 @@ pub(crate) use lock_state::LockState;
 pub(crate) use mailbox::Mailbox;
 pub(crate) use message::{Lookup, Trust};
 pub(super) use message::{Message, Query};
-pub(crate) use queue::{Ahead, Obstacle, QueueEntry};
+pub(super) use queue::{Ahead, Obstacle, QueueEntry};
 pub use reports::{Attempts, Diagnosis, Membership, PendingCleanup, WakeUps};
 pub(super) use request::{
-    Acquire, AttemptResult, Entry, Extend, Extended, QueueUpdate, Release, Request,
+    Acquire, AttemptResult, Entry, Extend, Extended, QueueUpdate, Refusal, Release, Request,
 };
-pub(crate) use request::{AcquireRequest, Refusal, Report};
+pub(crate) use request::{AcquireRequest, Report};
 pub(crate) use settings::Settings;
 
 use crate::quorum::Moment;

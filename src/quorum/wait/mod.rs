@@ -4,10 +4,10 @@
 //!
 //! | type | file in `src` | one for each | job |
 //! |---|---|---|---|
-//! | `Queued` | `lock/wait/queued.rs` | request | does the I/O that its `Waiter` asks for, and chooses the error |
+//! | `Queued` | `engine/caller/wait/queued.rs` | request | does the I/O that its `Waiter` asks for, and chooses the error |
 //! | `Waiter` | `quorum/wait/waiter/mod.rs` | request | decides whether to queue, subscribe, read keys or skip slow masters |
 //! | `Waiting` | `quorum/wait/waiting.rs` | `Waiter` | times the attempts, and decides which of them probe |
-//! | `Ticket` | `engine/caller/ticket.rs` | contending request | keeps a place in the queue that handles share |
+//! | `Ticket` | `engine/caller/wait/ticket.rs` | contending request | keeps a place in the queue that handles share |
 //! | `QueueMasters` | `quorum/wait/waiter/place.rs` | update of a place | chooses the masters that keep it |
 //! | `Latency` | `quorum/latency.rs` | master | records how promptly it answers |
 //!

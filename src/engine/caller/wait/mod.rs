@@ -2,15 +2,20 @@
 //!
 //! [`Waiter`](crate::quorum::wait::waiter::Waiter) and [`SplitRetry`](crate::quorum::SplitRetry) decide when
 //! to try. This runs in the caller's future, so a waiter that is no longer polled stops competing.
+//! The header of `quorum/wait/mod.rs` follows a contended request through the parts.
 
 mod once;
 mod queued;
+mod readers;
+mod semaphore;
+mod ticket;
 mod together;
+mod writer_mark;
 
-use super::readers::{blocker, obstacle};
-use super::semaphore::Slots;
+pub(crate) use semaphore::Slots;
+
 use crate::answer::Answer;
-use crate::engine::{
+use crate::engine::shared::{
     AcquireRequest, Ahead, Core, LockState, Lookup, Obstacle, QueueEntry, Refusal,
 };
 use crate::error::{Blocker, Error, ErrorKind};
@@ -18,6 +23,7 @@ use crate::master::{Key, KeyState, Keys, writers_of};
 use crate::quorum::wait::waiter::{Found, WaiterEvent};
 use crate::quorum::{AcquireOutcome, MAX_READERS, Members};
 use crate::telemetry::{AcquireTrace, Votes};
+use readers::{blocker, obstacle};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -45,19 +51,19 @@ impl fmt::Debug for OnRefusal {
 
 /// One call of `acquire` or `try_acquire`. A lock that it returns is active, and must be put into a
 /// guard without awaiting.
-pub(super) struct Acquisition<'a> {
-    pub(super) core: &'a Core,
-    pub(super) request: AcquireRequest,
-    pub(super) room: Room,
-    pub(super) slots: Option<&'a Slots>,
-    pub(super) on_refusal: Option<&'a OnRefusal>,
-    pub(super) trace: &'a mut AcquireTrace,
+pub(crate) struct Acquisition<'a> {
+    pub(crate) core: &'a Core,
+    pub(crate) request: AcquireRequest,
+    pub(crate) room: Room,
+    pub(crate) slots: Option<&'a Slots>,
+    pub(crate) on_refusal: Option<&'a OnRefusal>,
+    pub(crate) trace: &'a mut AcquireTrace,
     /// The cause of the last refusal whose keys were read.
-    pub(super) blocker: Option<Blocker>,
+    pub(crate) blocker: Option<Blocker>,
 }
 
 /// The room for further holders that remains after a read lock or a permit was acquired.
-pub(super) enum Room {
+pub(crate) enum Room {
     /// This many more readers fit.
     Readers(usize),
     /// These slots looked free; `None` if the slots were not read.
@@ -75,7 +81,7 @@ impl Room {
 }
 
 /// The result of an attempt, or an error that ends the acquisition.
-pub(super) type Attempted = Result<Result<Arc<LockState>, Box<Refusal>>, Error>;
+type Attempted = Result<Result<Arc<LockState>, Box<Refusal>>, Error>;
 
 impl Acquisition<'_> {
     /// The keys whose release may let this request in.
@@ -92,7 +98,7 @@ impl Acquisition<'_> {
         })
     }
 
-    pub(super) async fn attempt(&mut self) -> Attempted {
+    async fn attempt(&mut self) -> Attempted {
         let narrow = |slots: &Slots| Box::new(slots.narrow(self.core, &self.request));
         let slot = self.slots.map(narrow);
         let request = slot.as_deref().unwrap_or(&self.request);
@@ -190,7 +196,7 @@ impl Acquisition<'_> {
         Ok(states)
     }
 
-    pub(super) fn timeout(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         let quorum_config = self.core.settings.quorum_config;
         quorum_config.timeout_for(self.request.lease.ttl())
     }

@@ -1,7 +1,7 @@
 //! A single try, which does not wait for a holder.
 
 use super::{Acquisition, conflicting_keys};
-use crate::engine::{LockState, Obstacle, Refusal};
+use crate::engine::shared::{LockState, Obstacle, Refusal};
 use crate::error::{Error, ErrorKind};
 use crate::master::FaultKind;
 use crate::quorum::wait::waiter::{Census, ReadTimeout};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 impl Acquisition<'_> {
     /// Retries after a split vote, and once if a master was connecting or reconnecting.
-    pub(in crate::lock) async fn try_once(&mut self) -> Result<Arc<LockState>, Error> {
+    pub(crate) async fn try_once(&mut self) -> Result<Arc<LockState>, Error> {
         if !self.request.kind.has_several_holders() {
             let ahead = self.core.queue.ahead(&self.request.keys);
             // Waiters alone prove no conflict: they may be waiting for the masters.

@@ -1,10 +1,12 @@
 //! A request that waits. It carries out the decisions of a [`Waiter`], and owns the queue places,
 //! the subscription and the writer marks that those call for.
 
-use super::super::readers::WriterMarks;
+use super::readers::WriterMarks;
+use super::ticket::Ticket;
 use super::{Acquisition, Attempted, conflicting_keys, conflicts_to_read};
 use crate::answer::MasterAnswer;
-use crate::engine::{LockState, Obstacle, QueueEntry, Refusal, Subscription, Ticket};
+use crate::engine::caller::Subscription;
+use crate::engine::shared::{LockState, Obstacle, QueueEntry, Refusal};
 use crate::error::Error;
 use crate::master::KeyState;
 use crate::quorum::wait::waiter::{Position, Review, Step, Waiter, room};
@@ -36,10 +38,7 @@ struct Queued<'a, 'b> {
 }
 
 impl Acquisition<'_> {
-    pub(in crate::lock) async fn wait(
-        &mut self,
-        policy: WaitPolicy,
-    ) -> Result<Arc<LockState>, Error> {
+    pub(crate) async fn wait(&mut self, policy: WaitPolicy) -> Result<Arc<LockState>, Error> {
         let core = self.core;
         let began = clock::now();
         let retry = core.settings.retry;

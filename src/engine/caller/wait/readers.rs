@@ -2,7 +2,8 @@
 //! finds readers. New readers are then refused, and wait for the mark to go as they would for a
 //! holder.
 
-use crate::engine::{Core, WriterMark};
+use super::writer_mark::WriterMark;
+use crate::engine::shared::Core;
 use crate::error::Blocker;
 use crate::master::{Key, KeyState};
 use crate::quorum::Moment;

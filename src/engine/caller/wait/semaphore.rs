@@ -3,8 +3,8 @@
 //! The request queues under one key for the whole semaphore, which is never locked. Each attempt is an
 //! ordinary one on a slot's key.
 
-use super::wait::{Acquisition, Attempted, Room};
-use crate::engine::{AcquireRequest, Core, LockState};
+use super::{Acquisition, Attempted, Room};
+use crate::engine::shared::{AcquireRequest, Core, LockState};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Key, KeyState, Keys};
 use crate::quorum::wait::waiter::Found;
@@ -15,11 +15,11 @@ use crate::sys::{clock, random};
 use std::sync::Arc;
 
 /// The keys of a semaphore's slots, in order.
-pub(super) struct Slots(pub(super) Keys);
+pub(crate) struct Slots(pub(super) Keys);
 
 impl Slots {
     /// Validates a semaphore's size and adapts the request. A single permit needs no search.
-    pub(super) fn of(core: &Core, request: &mut AcquireRequest) -> Result<Option<Self>, Error> {
+    pub(crate) fn of(core: &Core, request: &mut AcquireRequest) -> Result<Option<Self>, Error> {
         let Kind::Permit(permits) = request.kind else {
             return Ok(None);
         };

@@ -8,7 +8,7 @@
 //! 2. The waiting future renews the place, so one that is stuck or dead drops out.
 //! 3. A handle uses the queue only after a denial, or after a reply has shown that others wait.
 
-use super::Subscription;
+use crate::engine::caller::Subscription;
 use crate::engine::shared::{Core, DisabledFeature, Entry, Mailbox, QueueUpdate, Request, until};
 use crate::master::Keys;
 use crate::master::commands::queue;
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// A place in the queue of one key. Dropping it leaves the queue, which notifies the next in line.
-pub(crate) struct Ticket<'a> {
+pub(super) struct Ticket<'a> {
     core: &'a Core,
     entry: Arc<Entry>,
     arrived: Moment,
@@ -38,7 +38,7 @@ pub(crate) struct Ticket<'a> {
 
 impl<'a> Ticket<'a> {
     /// Returns `None` for a set of keys, which has no queue, and if fair waiting is off.
-    pub(crate) fn new(core: &'a Core, keys: &Keys, kind: Kind, arrived: Moment) -> Option<Self> {
+    pub(super) fn new(core: &'a Core, keys: &Keys, kind: Kind, arrived: Moment) -> Option<Self> {
         let Keys::One(key) = keys else { return None };
         let forbidden = core.advisory.is_disabled(DisabledFeature::FairWaiting);
         (core.settings.fair && !forbidden).then(|| Self {
@@ -62,7 +62,7 @@ impl<'a> Ticket<'a> {
     }
 
     /// Reads the queue's answers, joins or renews if that is due, and returns the position.
-    pub(crate) fn poll(&mut self, now: Moment) -> Position {
+    pub(super) fn poll(&mut self, now: Moment) -> Position {
         let events = self.mailbox.take();
         let doubts_home = self.entry.doubts_home.load(Ordering::Relaxed);
         for event in events {
@@ -126,12 +126,12 @@ impl<'a> Ticket<'a> {
     }
 
     /// Makes leaving also notify this many waiters of the same kind, as far as they are next in line.
-    pub(crate) fn share_room(&mut self, room: usize) {
+    pub(super) fn share_room(&mut self, room: usize) {
         self.room = self.room.map(|_| room);
     }
 
     /// Waits until [`poll`](Self::poll) has something to do.
-    pub(crate) async fn changed(&self) {
+    pub(super) async fn changed(&self) {
         until(self.renew_at, self.mailbox.posted()).await;
     }
 

@@ -9,14 +9,14 @@
 //! 2. A try waits for others for a bounded time, since their futures may no longer be polled.
 
 use super::Acquisition;
-use crate::engine::{LockState, QueueEntry};
+use crate::engine::shared::{LockState, QueueEntry};
 use crate::error::{Error, ErrorKind};
 use crate::quorum::MAX_TIMEOUT;
 use crate::sys::clock;
 use std::sync::Arc;
 
 impl Acquisition<'_> {
-    pub(in crate::lock) async fn try_together(&mut self) -> Result<Arc<LockState>, Error> {
+    pub(crate) async fn try_together(&mut self) -> Result<Arc<LockState>, Error> {
         let mut refusal = None;
         if self.request.kind.tries_before_queueing() {
             match self.attempt().await? {

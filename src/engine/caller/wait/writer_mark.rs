@@ -14,14 +14,14 @@ const TTL_MS: u64 = 3_000;
 const RENEWAL: Duration = Duration::from_millis(TTL_MS / 3);
 
 /// A writer's entry in the list of those waiting for one key. Dropping it removes the entry.
-pub(crate) struct WriterMark<'a> {
+pub(super) struct WriterMark<'a> {
     core: &'a Core,
     claim: Arc<Claim>,
     renew_at: Moment,
 }
 
 impl<'a> WriterMark<'a> {
-    pub(crate) fn new(core: &'a Core, key: Key) -> Self {
+    pub(super) fn new(core: &'a Core, key: Key) -> Self {
         let keys = Keys::One(key);
         let token = random::token();
         Self {
@@ -32,7 +32,7 @@ impl<'a> WriterMark<'a> {
     }
 
     /// Writes the mark in the background if that is due, and returns when it is due next.
-    pub(crate) fn renew(&mut self, now: Moment) -> Moment {
+    pub(super) fn renew(&mut self, now: Moment) -> Moment {
         if now >= self.renew_at {
             self.renew_at = now.plus(RENEWAL);
             self.core
