@@ -97,8 +97,6 @@ mod fuzz;
 #[cfg(feature = "client")]
 pub mod guarded;
 #[cfg(feature = "client")]
-mod host;
-#[cfg(feature = "client")]
 mod lock;
 #[cfg(feature = "client")]
 mod master;

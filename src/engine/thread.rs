@@ -83,7 +83,7 @@ impl EngineHandle {
             runtime.shutdown_background();
         };
 
-        let thread = crate::host::thread::spawn("quorumlock", run);
+        let thread = crate::sys::thread::spawn("quorumlock", run);
         let thread = Some(thread.map_err(failed)?.thread().id());
         let runtime = start
             .recv()

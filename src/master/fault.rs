@@ -10,15 +10,15 @@
 //!   words "the certificate ", and must not match "may require a client certificate" in `net/open.rs`.
 //! - The command's `doctor/checks/identity.rs` chooses its advice by words of `explain_tls_error`,
 //!   `sentinel_login_hint`, `Group::new` and `net/system_roots.rs`. Its `own_limits.rs` does so
-//!   by those of `host/limit.rs` and `engine/thread.rs`.
+//!   by those of `sys/limit.rs` and `engine/thread.rs`.
 //!
 //! Within this crate, carry a new cause as a value, like `Fault::is_client_limit`.
 
 use super::QuarantineCause;
 use super::net::secret::{one_line, without_secret};
 use crate::config::{INVALID_PEER, explain_tls_error, without_verifier_prefix};
-use crate::host::limit;
 use crate::quorum::{ErrorClass, Vote};
+use crate::sys::limit;
 use std::error::Error;
 use std::sync::Arc;
 use std::{fmt, io};

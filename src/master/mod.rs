@@ -25,7 +25,7 @@ pub use fault::{Fault, FaultKind};
 pub(crate) use group::{Confirmation, Group, Survey, links};
 pub(crate) use keys::{Key, Keys};
 #[cfg(all(test, feature = "testing"))]
-pub(crate) use memory::{Front, Snapshot, Stream, script_name, wall_clock};
+pub(crate) use memory::{Front, Snapshot, Stream, script_name};
 #[cfg(feature = "testing")]
 pub(crate) use memory::{Memory, Route};
 pub use net::address::MasterAddress;

@@ -6,7 +6,6 @@ use super::callers::{Caller, Pending};
 use super::fault::{is_permanent, with_timeout};
 use super::guard::Guard;
 use super::key::{Key, LABEL_PREFIX, LockId, ServerKey};
-use super::locked;
 use super::periods::Lookups;
 use super::places::{Place, Successor};
 use super::pool::{FirstTry, Pool};
@@ -17,7 +16,7 @@ use crate::error::names::Resources;
 use crate::error::{Blocker, Error};
 use crate::master::{Fault, FaultKind};
 use crate::quorum::{AcquireOutcome, BadInput, Drift, Lease, Moment, Retry};
-use crate::sys::{clock, random};
+use crate::sys::{clock, lock, random};
 use crate::telemetry::{AcquireTrace, Votes, long_wait};
 use std::convert::Infallible;
 use std::future::pending;
@@ -285,7 +284,7 @@ impl<'a> Acquisition<'a> {
     /// until its cancellation arrives, so it keeps the place for that long.
     async fn pass_on(&self, place: Place) {
         // A statement that has outlasted its limit may be on a dead session, whose cleanup takes seconds.
-        let Some(yielded) = locked(&self.yielded).take() else {
+        let Some(yielded) = lock(&self.yielded).take() else {
             return;
         };
 

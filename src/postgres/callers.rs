@@ -8,8 +8,7 @@
 //! `ThreadPoolExecutor` counts as a thread of its own, and a function under `run_in_thread` as the task
 //! that started it.
 
-use super::locked;
-use crate::sys::process;
+use crate::sys::{lock, process};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem::replace;
@@ -79,7 +78,7 @@ impl Callers {
 
     pub(super) fn begin_request(&self, caller: Caller) -> Pending<'_> {
         let id = caller.id();
-        let mut state = locked(&self.state);
+        let mut state = lock(&self.state);
         let requests = state.requests.entry(id).or_default();
         *requests += 1;
 
@@ -101,12 +100,12 @@ impl Callers {
     }
 
     pub(super) fn add_lock(&self, caller: &Caller, number: u64) {
-        locked(&self.state).held.insert((caller.id(), number), true);
+        lock(&self.state).held.insert((caller.id(), number), true);
     }
 
     /// Idempotent.
     pub(super) fn remove_lock(&self, caller: &Caller, number: u64) {
-        locked(&self.state).held.remove(&(caller.id(), number));
+        lock(&self.state).held.remove(&(caller.id(), number));
     }
 }
 
@@ -118,7 +117,7 @@ impl Drop for Pending<'_> {
         }
 
         let id = self.caller.id();
-        let requests = &mut locked(&self.callers.state).requests;
+        let requests = &mut lock(&self.callers.state).requests;
         match requests.get_mut(&id) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(requests.remove(&id)),
@@ -146,6 +145,6 @@ mod tests {
 
         callers.remove_lock(&Caller::Named(1), 10);
         assert_eq!(begin(1).nesting.depth, 1);
-        assert!(locked(&callers.state).requests.is_empty());
+        assert!(lock(&callers.state).requests.is_empty());
     }
 }

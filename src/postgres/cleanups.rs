@@ -1,7 +1,7 @@
 //! The releases and rollbacks in flight, for which closing and new requests for their locks wait.
 
 use super::key::LockId;
-use super::locked;
+use crate::sys::lock;
 use std::sync::Mutex;
 use tokio::sync::Notify;
 
@@ -13,11 +13,11 @@ pub(super) struct Cleanups {
 
 impl Cleanups {
     pub(super) fn begin(&self, id: LockId) {
-        locked(&self.ids).push(id);
+        lock(&self.ids).push(id);
     }
 
     pub(super) fn finish(&self, id: LockId) {
-        let mut ids = locked(&self.ids);
+        let mut ids = lock(&self.ids);
         if let Some(index) = ids.iter().position(|other| *other == id) {
             ids.swap_remove(index);
         }
@@ -26,13 +26,13 @@ impl Cleanups {
     }
 
     pub(super) fn count(&self) -> usize {
-        locked(&self.ids).len()
+        lock(&self.ids).len()
     }
 
     pub(super) async fn wait_until(&self, condition: impl Fn(&[LockId]) -> bool) {
         loop {
             let finished = self.finished.notified();
-            if condition(&locked(&self.ids)) {
+            if condition(&lock(&self.ids)) {
                 return;
             }
             finished.await;

@@ -2,9 +2,9 @@
 
 use crate::ErrorKind;
 use crate::config::without_verifier_prefix;
-use crate::host::limit;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::ErrorClass;
+use crate::sys::limit;
 use futures_util::FutureExt;
 use std::error::Error;
 use std::io;

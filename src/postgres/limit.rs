@@ -9,9 +9,8 @@ mod schedule;
 mod tests;
 
 use super::callers::Nesting;
-use super::locked;
 use super::places::Places;
-use crate::sys::process;
+use crate::sys::{lock, process};
 use schedule::{Schedule, Ticket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -58,27 +57,27 @@ impl Limit {
 
     fn set(&self, sessions: usize, max_loans: usize) {
         let sessions = sessions.clamp(1, Semaphore::MAX_PERMITS);
-        let mut schedule = locked(&self.schedule);
+        let mut schedule = lock(&self.schedule);
         self.places.set(sessions.div_ceil(2));
         schedule.set(sessions, max_loans);
     }
 
     pub(super) fn get(&self) -> usize {
-        locked(&self.schedule).limit
+        lock(&self.schedule).limit
     }
 
     pub(super) fn has_queue(&self) -> bool {
-        locked(&self.schedule).has_queue()
+        lock(&self.schedule).has_queue()
     }
 
     /// Whether a standstill has raised the limit.
     pub(super) fn is_raised(&self) -> bool {
-        locked(&self.schedule).is_raised()
+        lock(&self.schedule).is_raised()
     }
 
     /// Waits for a slot. Dropping the future leaves the queue.
     pub(super) async fn slot(self: &Arc<Self>, nesting: Nesting) -> Slot {
-        let Some((ticket, served)) = locked(&self.schedule).take_or_queue(nesting) else {
+        let Some((ticket, served)) = lock(&self.schedule).take_or_queue(nesting) else {
             return self.wrap(None);
         };
         let slot = self.wrap(Some(ticket));
@@ -88,7 +87,7 @@ impl Limit {
 
     /// Takes a slot regardless of the limit.
     pub(super) fn exceed(self: &Arc<Self>) -> Slot {
-        locked(&self.schedule).used += 1;
+        lock(&self.schedule).used += 1;
         self.wrap(None)
     }
 
@@ -103,7 +102,7 @@ impl Limit {
             true => LEND_AFTER_WAITERS,
             false => LEND_AFTER,
         };
-        locked(&self.schedule).tick(elapsed, lend_after);
+        lock(&self.schedule).tick(elapsed, lend_after);
     }
 }
 
@@ -111,7 +110,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         // In a forked child the mutex may be locked for ever.
         if self.limit.process == process::id() {
-            locked(&self.limit.schedule).give_back(self.ticket);
+            lock(&self.limit.schedule).give_back(self.ticket);
         }
     }
 }

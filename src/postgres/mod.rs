@@ -64,6 +64,7 @@ mod key;
 mod libpq;
 mod limit;
 mod logins;
+mod own_thread;
 mod periods;
 mod places;
 mod pool;
@@ -90,13 +91,6 @@ pub use self::TransactionLock as Within;
 
 /// The client this is built on, for its configuration, transactions and TLS connectors.
 pub use tokio_postgres;
-
-/// Locks a mutex, ignoring poisoning: no critical section here runs application code.
-fn locked<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
-}
 
 /// The error for a kind of lock that only Redis masters offer.
 pub(crate) fn unsupported(kind: &'static str) -> crate::quorum::BadInput {

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 /// Dropping this stops the thread without joining it.
 #[derive(Debug)]
-pub(crate) struct OwnThread {
+pub(super) struct OwnThread {
     runtime: Handle,
     /// Dropped to end the thread.
     _stop: oneshot::Sender<()>,
@@ -17,7 +17,7 @@ impl OwnThread {
     ///
     /// # Errors
     /// The thread or the runtime's I/O driver could not be created.
-    pub(crate) fn start(name: &str) -> Result<Self, Error> {
+    pub(super) fn start(name: &str) -> Result<Self, Error> {
         let failed = |error: std::io::Error| Error::system(format!("the thread {name}: {error}"));
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(failed)?;
@@ -29,14 +29,14 @@ impl OwnThread {
             // A custom TLS connector may have started blocking tasks.
             runtime.shutdown_background();
         };
-        crate::host::thread::spawn(name, serve).map_err(failed)?;
+        crate::sys::thread::spawn(name, serve).map_err(failed)?;
         Ok(Self {
             runtime: handle,
             _stop: end,
         })
     }
 
-    pub(crate) fn runtime(&self) -> &Handle {
+    pub(super) fn runtime(&self) -> &Handle {
         &self.runtime
     }
 }

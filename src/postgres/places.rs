@@ -19,8 +19,8 @@
 //! Invariant: a handle has one [`Waiter`] for a lock, the head of its local queue.
 
 use super::key::LockId;
-use super::locked;
 use crate::quorum::Moment;
+use crate::sys::lock;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -161,7 +161,7 @@ impl Default for Places {
 
 impl Places {
     pub(super) fn set(&self, wanted: usize) {
-        let issued = &mut locked(&self.state).issued;
+        let issued = &mut lock(&self.state).issued;
         self.free.add_permits(wanted.saturating_sub(*issued));
         // Places that are in use are withdrawn by a later call.
         let withdrawn = self.free.forget_permits(issued.saturating_sub(wanted));
@@ -169,18 +169,18 @@ impl Places {
     }
 
     pub(super) fn is_any_taken(&self) -> bool {
-        locked(&self.state).issued > self.free.available_permits()
+        lock(&self.state).issued > self.free.available_permits()
     }
 
     /// Whether the waiter for `id` should [observe](Self::observe) its lock: only if no place is free.
     pub(super) fn is_look_due(&self, id: LockId, now: Moment) -> bool {
         let is_due = |wait: &Wait| now >= wait.next_look;
-        self.free.available_permits() == 0 && locked(&self.state).waits.get(&id).is_some_and(is_due)
+        self.free.available_permits() == 0 && lock(&self.state).waits.get(&id).is_some_and(is_due)
     }
 
     /// Starts the wait for a lock, by a request that may wait for `limit` in all.
     pub(super) fn join(&self, id: LockId, limit: Duration, now: Moment) -> Waiter<'_> {
-        let mut state = locked(&self.state);
+        let mut state = lock(&self.state);
         let is_retry = state.timed_out.contains(&id);
         state.timed_out.retain(|other| *other != id);
 
@@ -201,19 +201,19 @@ impl Places {
 
     /// Takes in the sorted process IDs of a lock's holders.
     pub(super) fn observe(&self, id: LockId, holders: Vec<i32>, now: Moment) {
-        if let Some(wait) = locked(&self.state).waits.get_mut(&id) {
+        if let Some(wait) = lock(&self.state).waits.get_mut(&id) {
             wait.observe(holders, now);
         }
     }
 
     /// Whether another waiter may displace the one for `id`, by what has been observed so far.
     pub(super) fn is_challenged(&self, id: LockId, now: Moment) -> bool {
-        locked(&self.state).challenger(id, now).is_some()
+        lock(&self.state).challenger(id, now).is_some()
     }
 
     /// Picks the waiter that displaces the one for `id`.
     pub(super) fn successor(&self, id: LockId, now: Moment) -> Option<Successor> {
-        let mut state = locked(&self.state);
+        let mut state = lock(&self.state);
         let challenger = state.challenger(id, now)?;
 
         // The place changes hands only after a cancellation. No other waiter should yield meanwhile.
@@ -234,7 +234,7 @@ impl Waiter<'_> {
         let inherited = async {
             loop {
                 let (successor, place) = oneshot::channel();
-                if let Some(wait) = locked(&self.places.state).waits.get_mut(&self.id) {
+                if let Some(wait) = lock(&self.places.state).waits.get_mut(&self.id) {
                     wait.successor = Some(successor);
                 }
                 if let Ok(place) = place.await {
@@ -251,7 +251,7 @@ impl Waiter<'_> {
 
     /// Notes that [`take_place`](Self::take_place) has completed.
     pub(super) fn handle_placed(&self, now: Moment) {
-        let mut state = locked(&self.places.state);
+        let mut state = lock(&self.places.state);
         state.last_taken = Some(now);
         if let Some(wait) = state.waits.get_mut(&self.id) {
             wait.has_had_a_place = true;
@@ -260,7 +260,7 @@ impl Waiter<'_> {
 
     /// Notes that the wait has run out, so that the next one for its lock is a retry.
     pub(super) fn handle_timed_out(&self) {
-        let timed_out = &mut locked(&self.places.state).timed_out;
+        let timed_out = &mut lock(&self.places.state).timed_out;
         timed_out.push_front(self.id);
         timed_out.truncate(MAX_TIMED_OUT);
     }
@@ -268,7 +268,7 @@ impl Waiter<'_> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        locked(&self.places.state).waits.remove(&self.id);
+        lock(&self.places.state).waits.remove(&self.id);
     }
 }
 
@@ -311,7 +311,7 @@ mod tests {
         assert!(!places.is_challenged(PLACED, at(14)));
 
         drop((placed, polling));
-        assert!(locked(&places.state).waits.is_empty());
+        assert!(lock(&places.state).waits.is_empty());
         first
     }
 

@@ -3,8 +3,8 @@
 //! A restart drops every lock, but a holder that is cut off keeps working until its TTL ends. So no
 //! lock is requested until the maximum TTL has passed, unless the cluster has only just been created.
 
-use super::locked;
 use crate::quorum::Moment;
+use crate::sys::lock;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl Quarantine {
             return now;
         }
         let (key, end) = ((started, max_ttl), now.plus(max_ttl.saturating_sub(uptime)));
-        let mut latest = locked(&self.0);
+        let mut latest = lock(&self.0);
         let known = latest.filter(|(known, _)| *known == key);
         latest
             .insert((key, known.map_or(end, |(_, known)| known.min(end))))

@@ -2,7 +2,7 @@
 //!
 //! The head of a queue can leave a value for those behind it. It is dropped with the queue.
 
-use super::locked;
+use crate::sys::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Mutex as FairMutex, OwnedMutexGuard};
@@ -32,7 +32,7 @@ impl<K, V> Default for WaitQueues<K, V> {
 impl<K: Ord + Copy, V: Clone> WaitQueues<K, V> {
     /// Returns an entry that takes its position when it [advances](QueueEntry::advance).
     pub(super) fn join(&self, id: K) -> QueueEntry<'_, K, V> {
-        let mut queues = locked(&self.0);
+        let mut queues = lock(&self.0);
         let queue = queues.entry(id).or_insert_with(|| Queue {
             turn: Arc::default(),
             entries: 0,
@@ -63,11 +63,11 @@ impl<K: Ord, V: Clone> QueueEntry<'_, K, V> {
 
     /// What a head has last published.
     pub(super) fn inherited(&self) -> Option<V> {
-        locked(&self.queues.0).get(&self.id)?.value.clone()
+        lock(&self.queues.0).get(&self.id)?.value.clone()
     }
 
     pub(super) fn publish(&self, value: V) {
-        if let Some(queue) = locked(&self.queues.0).get_mut(&self.id) {
+        if let Some(queue) = lock(&self.queues.0).get_mut(&self.id) {
             queue.value = Some(value);
         }
     }
@@ -75,7 +75,7 @@ impl<K: Ord, V: Clone> QueueEntry<'_, K, V> {
 
 impl<K: Ord, V> Drop for QueueEntry<'_, K, V> {
     fn drop(&mut self) {
-        let mut queues = locked(&self.queues.0);
+        let mut queues = lock(&self.queues.0);
         match queues.get_mut(&self.id) {
             Some(queue) if queue.entries > 1 => queue.entries -= 1,
             _ => drop(queues.remove(&self.id)),
@@ -97,9 +97,9 @@ mod tests {
         assert!((&mut second).now_or_never().is_none());
         assert!(queues.enter(id).now_or_never().is_none());
         assert!(queues.enter(LockId::Pair(0, 1)).now_or_never().is_some());
-        assert_eq!(locked(&queues.0).len(), 1);
+        assert_eq!(lock(&queues.0).len(), 1);
         drop(first);
         assert!(second.now_or_never().is_some());
-        assert!(locked(&queues.0).is_empty());
+        assert!(lock(&queues.0).is_empty());
     }
 }

@@ -3,8 +3,8 @@
 //! Invariant: a lock is handed out for its watchdog at most once.
 
 use super::key::LockId;
-use super::locked;
 use super::state::LockState;
+use crate::sys::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -19,29 +19,29 @@ pub(super) struct Registry {
 
 impl Registry {
     pub(super) fn insert(&self, state: &Arc<LockState>) {
-        locked(&self.locks).insert(entry(state), Some(Arc::clone(state)));
+        lock(&self.locks).insert(entry(state), Some(Arc::clone(state)));
     }
 
     /// Idempotent.
     pub(super) fn remove(&self, state: &LockState) {
-        locked(&self.locks).remove(&entry(state));
+        lock(&self.locks).remove(&entry(state));
     }
 
     /// Whether a held lock conflicts with such a request.
     pub(super) fn blocks(&self, id: LockId, shared: bool) -> bool {
         let conflicting = (id, false, 0)..=(id, !shared, u64::MAX);
-        locked(&self.locks).range(conflicting).next().is_some()
+        lock(&self.locks).range(conflicting).next().is_some()
     }
 
     /// Whether a read lock on `id` is held.
     pub(super) fn reads(&self, id: LockId) -> bool {
         let readers = (id, true, 0)..=(id, true, u64::MAX);
-        locked(&self.locks).range(readers).next().is_some()
+        lock(&self.locks).range(readers).next().is_some()
     }
 
     /// Passes each lock without a watchdog to `start`, which must not call the registry.
     pub(super) fn watch_new(&self, start: impl FnMut(Arc<LockState>)) {
-        let mut locks = locked(&self.locks);
+        let mut locks = lock(&self.locks);
         locks.values_mut().filter_map(Option::take).for_each(start);
     }
 }

@@ -8,10 +8,10 @@ use super::key::{LABEL_PREFIX, LockId, ServerKey};
 use super::libpq::close_notify::CloseNotify;
 use super::libpq::transport::{Connection, Target};
 use super::limit::Slot;
-use super::locked;
 use super::primary::PrimaryClient;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::Moment;
+use crate::sys::lock;
 use futures_util::future::try_join_all;
 use futures_util::{FutureExt, StreamExt};
 use redis::io::tcp::socket2::Socket;
@@ -149,11 +149,11 @@ impl Session {
 
     /// Asks the server to keep this connection for at least `ttl` after it goes silent.
     pub(super) async fn set_ttl(&self, ttl: Duration) -> Result<(), Fault> {
-        if self.path == Path::UnixSocket || locked(&self.tcp_timeouts).0 == ttl {
+        if self.path == Path::UnixSocket || lock(&self.tcp_timeouts).0 == ttl {
             return Ok(());
         }
         // If this call is cancelled, the settings are unknown.
-        *locked(&self.tcp_timeouts) = (Duration::ZERO, false);
+        *lock(&self.tcp_timeouts) = (Duration::ZERO, false);
         // Each column reads back one mechanism; either is sufficient.
         let sql = "SELECT (set_config('tcp_keepalives_idle', $1, false), \
                    set_config('tcp_keepalives_interval', $2, false), \
@@ -162,7 +162,7 @@ impl Session {
         let values = tcp_timeouts(ttl).map(|value| value.to_string());
         let row = self.row(sql, &values.each_ref().map(String::as_str)).await;
         let accepted = row.and_then(|row| Ok(row.try_get(0)? || row.try_get(1)?));
-        *locked(&self.tcp_timeouts) = (ttl, accepted.map_err(from_postgres)?);
+        *lock(&self.tcp_timeouts) = (ttl, accepted.map_err(from_postgres)?);
         Ok(())
     }
 
@@ -170,7 +170,7 @@ impl Session {
     pub(super) fn outlasts_ttl(&self) -> bool {
         match self.path {
             Path::UnixSocket => true,
-            Path::Direct => locked(&self.tcp_timeouts).1,
+            Path::Direct => lock(&self.tcp_timeouts).1,
             Path::Proxied | Path::Pooled => false,
         }
     }
@@ -346,7 +346,7 @@ impl Session {
             close_notify.send();
         }
         self.socket.shutdown(Shutdown::Both).unwrap_or(());
-        *locked(&self.slot) = None;
+        *lock(&self.slot) = None;
     }
 
     async fn row(&self, sql: &str, texts: &[&str]) -> Result<Row, tokio_postgres::Error> {

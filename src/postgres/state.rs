@@ -7,7 +7,6 @@
 use super::callers::Caller;
 use super::fault::with_timeout;
 use super::key::LockId;
-use super::locked;
 use super::pool::{Pool, TICK};
 use super::session::{RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
@@ -16,7 +15,7 @@ use crate::error::names::Resources;
 use crate::lock::Released;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, ReleaseOutcome, Token};
-use crate::sys::clock;
+use crate::sys::{clock, lock};
 use crate::telemetry::{By, HoldTrace};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -69,7 +68,7 @@ impl LockState {
 
     /// The lease, brought up to date with the connection and the clock.
     fn current(&self) -> MutexGuard<'_, Hold> {
-        let mut hold = locked(&self.hold);
+        let mut hold = lock(&self.hold);
         if self.session.end_cause().is_some() {
             hold.lose(Loss::SessionEnded);
         }
@@ -103,7 +102,7 @@ impl LockState {
             _ => None,
         };
         // A fatal error goes to the statement in flight; the connection then merely closes.
-        let fault = locked(&self.extension_fault).clone().or(ended);
+        let fault = lock(&self.extension_fault).clone().or(ended);
         Vec::from_iter(
             fault.map(|fault| MasterAnswer::lone(&self.pool.address, Answer::Failed(fault))),
         )
@@ -140,7 +139,7 @@ impl LockState {
             match action {
                 HoldAction::Over => return,
                 HoldAction::Extend => {
-                    locked(&self.hold).handle_extension_begun();
+                    lock(&self.hold).handle_extension_begun();
                     tokio::spawn(Arc::clone(&self).extend());
                 }
                 HoldAction::WaitUntil(moment) => tokio::select! {
@@ -172,9 +171,9 @@ impl LockState {
             Some(_) => ExtendOutcome::Unsure,
         };
         // A closed connection is the session's to report, and may be our own doing after a loss.
-        *locked(&self.extension_fault) =
+        *lock(&self.extension_fault) =
             fault.filter(|fault| fault.kind() != FaultKind::ConnectionLost);
-        locked(&self.hold).handle_extension(outcome, clock::now());
+        lock(&self.hold).handle_extension(outcome, clock::now());
         self.trace.extended(outcome, By::Watchdog, self.remaining());
         self.changes.notify_waiters();
     }

@@ -61,9 +61,19 @@ fn monotonic() -> Moment {
 pub(crate) fn wall() -> std::time::SystemTime {
     #[cfg(all(test, feature = "testing"))]
     if let Some(now) = super::simulated::now() {
-        return std::time::UNIX_EPOCH + crate::master::wall_clock(now);
+        return std::time::UNIX_EPOCH + wall_clock(now);
     }
     std::time::SystemTime::now()
+}
+
+/// The time since 1970 on the wall clock of an in-process master, and of a simulated client.
+#[cfg(feature = "testing")]
+pub(crate) fn wall_clock(now: Moment) -> std::time::Duration {
+    use std::time::Duration;
+    /// The wall clock's offset from the monotonic clock: 2026-01-01. It makes a zero timestamp older
+    /// than any realistic TTL, even on a host that has just booted.
+    const WALL_CLOCK: Duration = Duration::from_secs(1_767_225_600);
+    WALL_CLOCK.saturating_add(Duration::from_nanos(now.as_nanos()))
 }
 
 #[cfg(test)]

@@ -1,17 +1,17 @@
-//! What the client needs from the operating system: a clock, randomness and the process ID.
+//! What the client needs from the operating system: a clock, randomness, threads, and the ID
+//! and limits of the process.
 
+pub(crate) mod blocking;
 pub(crate) mod clock;
-#[cfg(feature = "postgres")]
-mod own_thread;
+pub(crate) mod limit;
+mod pool;
 pub(crate) mod process;
 pub(crate) mod random;
 #[cfg(feature = "testing")]
 pub(crate) mod runtime_time;
 #[cfg(test)]
 pub(crate) mod simulated;
-
-#[cfg(feature = "postgres")]
-pub(crate) use own_thread::OwnThread;
+pub(crate) mod thread;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -7,7 +7,7 @@
 //! 3. No lock is process-wide, so a forked child inherits none.
 
 use super::limit::NoThread;
-use super::thread;
+use super::{lock, thread};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -120,7 +120,7 @@ impl Pool {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -5,7 +5,7 @@ use super::event::{By, Event, Level, Subject};
 use crate::answer::MasterAnswer;
 use crate::error::names::Resources;
 use crate::quorum::{ExtendOutcome, Loss, Moment, ReleaseOutcome};
-use crate::sys::clock;
+use crate::sys::{clock, lock};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
@@ -112,10 +112,7 @@ impl HoldTrace {
         let now = clock::now();
         let held = self.age(now);
         let warn_percent = self.telemetry.warn_percent.load(Relaxed);
-        let p99 = self
-            .telemetry
-            .ttl_usage()
-            .record(held, ttl, warn_percent, now);
+        let p99 = lock(&self.telemetry.ttl_usage).record(held, ttl, warn_percent, now);
         self.record(Level::Debug, |subject| Event::HoldEnded {
             subject,
             held,

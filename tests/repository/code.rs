@@ -4,14 +4,13 @@ use crate::files::{File, is_dependencies, read, report, section_keys, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The modules of `src/` and their layers. A file may use its own module and lower layers.
-const MODULES: [(&str, u8); 15] = [
+const MODULES: [(&str, u8); 14] = [
     ("quorum", 0),
     ("config", 1),
-    ("host", 1),
+    ("sys", 1),
     ("master", 2),
     ("answer", 3),
     ("error", 4),
-    ("sys", 5),
     ("guarded", 5),
     ("telemetry", 6),
     ("engine", 7),

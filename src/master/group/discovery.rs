@@ -18,12 +18,13 @@ use crate::master::net::open::open;
 use crate::master::net::transport::Connection;
 use crate::master::{Endpoint, Fault, FaultKind};
 use crate::quorum::ErrorClass;
+use crate::sys::lock;
 use futures_util::future::OptionFuture;
 use futures_util::{Stream, StreamExt, stream};
 use redis::Value;
 use redis::aio::MultiplexedConnection;
 use std::collections::BTreeSet;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -219,7 +220,7 @@ impl Group {
     }
 
     fn found(&self) -> MutexGuard<'_, Found> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.found)
     }
 
     /// The URL's hosts and, in a Cluster, the nodes last seen serving the slot, in case the former are gone.

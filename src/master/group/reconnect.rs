@@ -14,7 +14,7 @@ use crate::config::Topology;
 use crate::config::group::Node;
 use crate::master::net::connect::connect;
 use crate::master::{Connected, Endpoint, Fault};
-use std::sync::{MutexGuard, PoisonError};
+use crate::sys::lock;
 use std::time::Duration;
 
 impl Group {
@@ -35,7 +35,8 @@ impl Group {
             Ok(located) => {
                 let connected = connect(&located, self, None, timeout, on_end).await?;
                 if connected.objection.is_none() {
-                    *self.last_primary() = primary.clone().zip(connected.identity.run_id.clone());
+                    *lock(&self.last_primary) =
+                        primary.clone().zip(connected.identity.run_id.clone());
                 }
                 return Ok((connected, primary));
             }
@@ -44,7 +45,7 @@ impl Group {
 
         // Nobody has named a primary, so fall back to the last known one.
         let may_return = self.config.topology == Topology::Sentinel && self.confirms();
-        let last = self.last_primary().clone();
+        let last = lock(&self.last_primary).clone();
         // The Sentinels may have named a successor before they fell silent.
         let last = last.filter(|(node, _)| may_return && Some(node) == primary.as_ref());
         let Some((node, run_id)) = last else {
@@ -61,11 +62,5 @@ impl Group {
             Err(fault) => fault,
         };
         Err(discovery_fault.followed_by(&format!("the last known primary, {node}: {fault}")))
-    }
-
-    fn last_primary(&self) -> MutexGuard<'_, Option<(Node, String)>> {
-        self.last_primary
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,10 +4,11 @@
 
 use super::super::Script;
 use super::super::channel;
-use super::process::{Process, server_time, wall_clock};
+use super::process::{Process, server_time};
 use super::scripts::{Call, run, run_batch};
 use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::quorum::{self, Moment, ServerFacts};
+use crate::sys::clock::wall_clock;
 use redis::Value;
 
 /// A published message: channel and payload.

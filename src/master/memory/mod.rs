@@ -23,6 +23,9 @@ mod wire;
 
 use crate::config::group::Node;
 use crate::quorum::Moment;
+use crate::sys::lock;
+#[cfg(test)]
+pub(crate) use control::{Front, Snapshot, script_name};
 use futures_util::future::BoxFuture;
 use process::Process;
 use redis::aio::MultiplexedConnection;
@@ -31,16 +34,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::panic::RefUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use store::{Answer, Store};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-#[cfg(test)]
-pub(crate) use {
-    control::{Front, Snapshot, script_name},
-    process::wall_clock,
-};
 
 /// A connection's buffer size in each direction.
 const PIPE: usize = 64 * 1024;
@@ -207,7 +205,7 @@ impl Memory {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -1,11 +1,8 @@
 //! An in-memory master's identity and clock, for restart detection.
 
 use crate::quorum::{Moment, ServerFacts, ServerTime};
+use crate::sys::clock::wall_clock;
 use std::time::Duration;
-
-/// The wall clock's offset from the monotonic clock: 2026-01-01. It makes a zero timestamp older
-/// than any realistic TTL, even on a host that has just booted.
-const WALL_CLOCK: Duration = Duration::from_secs(1_767_225_600);
 
 /// The simulated server process, for restart detection.
 pub(super) struct Process {
@@ -46,11 +43,6 @@ impl Process {
             promoted: false,
         }
     }
-}
-
-/// The time since 1970 on the wall clock of an in-process master.
-pub(crate) fn wall_clock(now: Moment) -> Duration {
-    WALL_CLOCK.saturating_add(Duration::from_nanos(now.as_nanos()))
 }
 
 pub(super) fn server_time(now: Moment) -> ServerTime {

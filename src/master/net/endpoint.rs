@@ -9,12 +9,12 @@ use super::transport::{Connection, Resolver};
 use crate::config::credentials::{CredentialsCache, Provider};
 use crate::config::group::Node;
 use crate::config::{Credentials, url};
-use crate::host::blocking;
 #[cfg(feature = "testing")]
 use crate::master::memory;
 #[cfg(feature = "testing")]
 use crate::master::memory::Route;
 use crate::master::{Fault, FaultKind, same_address};
+use crate::sys::blocking;
 use futures_util::TryFutureExt;
 use redis::aio::MultiplexedConnection;
 use redis::{

@@ -9,7 +9,7 @@
 //!    ends that once a connect has succeeded, has met an untrusted server, or has blamed skipped files.
 
 use crate::config::{INVALID_PEER, explain_tls_error};
-use crate::host::{blocking, limit};
+use crate::sys::{blocking, limit};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustls::RootCertStore;
 use rustls_native_certs::{CertificateResult, ErrorKind, load_certs_from_paths};

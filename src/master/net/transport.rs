@@ -1,6 +1,6 @@
 //! A connection to a master, and the sockets that are opened without redis-rs.
 
-use crate::host::blocking::resolve;
+use crate::sys::blocking::resolve;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::io::AsyncDNSResolver;
 use redis::io::tcp::socket2::SockRef;

@@ -8,13 +8,12 @@ use crate::postgres::fault::{bad_setting, with_timeout};
 use crate::postgres::fence;
 use crate::postgres::key::LockId;
 use crate::postgres::limit::Slot;
-use crate::postgres::locked;
 use crate::postgres::places::Successor;
 use crate::postgres::pool::Pool;
 use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
 use crate::postgres::state::LockState;
 use crate::quorum::{Drift, Fence, Hold, Lease, Moment};
-use crate::sys::{clock, random};
+use crate::sys::{clock, lock, random};
 use crate::telemetry::HoldTrace;
 use std::pin::pin;
 use std::sync::Arc;
@@ -274,7 +273,7 @@ impl Acquisition<'_> {
 
             // `pass_on` hands over what was given up, once the statement has been cancelled.
             if !has_stayed {
-                *locked(&self.yielded) = match successor {
+                *lock(&self.yielded) = match successor {
                     Some(successor) => Some(Yielded::Place(successor)),
                     None => is_needed.then_some(Yielded::Connection),
                 };

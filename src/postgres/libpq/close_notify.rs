@@ -5,8 +5,7 @@
 //!
 //! Invariant: sending it never waits, and never happens in a forked child.
 
-use crate::postgres::locked;
-use crate::sys::process;
+use crate::sys::{lock, process};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
@@ -43,7 +42,7 @@ impl CloseNotify {
 /// Gives up if the socket is full or broken.
 fn send(shared: &Shared) {
     let mut context = Context::from_waker(Waker::noop());
-    drop(locked(shared).as_mut().poll_shutdown(&mut context));
+    drop(lock(shared).as_mut().poll_shutdown(&mut context));
 }
 
 impl Drop for Stream {
@@ -56,7 +55,7 @@ impl Drop for Stream {
 
 impl TlsStream for Stream {
     fn channel_binding(&self) -> ChannelBinding {
-        locked(&self.shared).channel_binding()
+        lock(&self.shared).channel_binding()
     }
 }
 
@@ -66,7 +65,7 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        locked(&self.shared).as_mut().poll_read(cx, buf)
+        lock(&self.shared).as_mut().poll_read(cx, buf)
     }
 }
 
@@ -76,14 +75,14 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        locked(&self.shared).as_mut().poll_write(cx, buf)
+        lock(&self.shared).as_mut().poll_write(cx, buf)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        locked(&self.shared).as_mut().poll_flush(cx)
+        lock(&self.shared).as_mut().poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        locked(&self.shared).as_mut().poll_shutdown(cx)
+        lock(&self.shared).as_mut().poll_shutdown(cx)
     }
 }

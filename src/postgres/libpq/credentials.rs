@@ -9,7 +9,7 @@ use crate::config::credentials::{CredentialsCache, Provider};
 use crate::config::{Credentials, MasterList};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::one_line;
-use crate::postgres::locked;
+use crate::sys::lock;
 use std::future::ready;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -91,16 +91,16 @@ impl Rotation {
             return connect_as(login).await;
         };
 
-        let [first, second] = locked(history).order(login);
+        let [first, second] = lock(history).order(login);
         let outcome = connect_as(first.clone()).await;
-        locked(history).record(&first, &outcome);
+        lock(history).record(&first, &outcome);
         let refusal = match outcome {
             Err(fault) if may_refuse_login(&fault) && first != second => fault,
             outcome => return outcome,
         };
 
         let outcome = connect_as(second.clone()).await;
-        locked(history).record(&second, &outcome);
+        lock(history).record(&second, &outcome);
         outcome.map_err(|_| refusal)
     }
 }

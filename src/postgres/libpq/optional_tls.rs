@@ -15,10 +15,9 @@ use super::login::{Login, Opened};
 use super::transport::{Connection, Handshake, Socket, into_stream};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, from_postgres, with_timeout};
-use crate::postgres::locked;
 use crate::postgres::session::Session;
 use crate::quorum::Moment;
-use crate::sys::clock;
+use crate::sys::{clock, lock};
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -76,7 +75,7 @@ impl OptionalTls {
 
     /// How much TLS has delayed the logins that made progress since `began`.
     pub(super) fn delay_since(&self, began: Moment) -> Duration {
-        match *locked(&self.delay) {
+        match *lock(&self.delay) {
             (reported, delay) if reported >= began => delay,
             _ => Duration::ZERO,
         }
@@ -85,7 +84,7 @@ impl OptionalTls {
     /// Excuses the time since `began`. Of overlapping logins, the slowest counts.
     fn excuse(&self, began: Moment) {
         let now = clock::now();
-        let mut latest = locked(&self.delay);
+        let mut latest = lock(&self.delay);
         let (reported, delay) = *latest;
         let overlapping = (reported >= began).then_some(delay);
         *latest = (now, now.since(began).max(overlapping.unwrap_or_default()));

@@ -4,9 +4,9 @@
 //! The descriptor is needed for [`Guard::socket`](crate::postgres::Guard::socket), and the local address for
 //! detecting proxies.
 
-use crate::host::blocking::resolve;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, from_postgres};
+use crate::sys::blocking::resolve;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, StreamExt, poll_fn};
 use redis::io::tcp::socket2::{self, SockRef, TcpKeepalive};

@@ -4,11 +4,9 @@
 //! another thread, while its socket stays with the runtime. Polls run one at a time and the oldest
 //! handshake goes first, so that a burst yields its first connection early. Waits for the server overlap.
 
-use crate::host::blocking;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, with_timeout};
-use crate::postgres::locked;
-use crate::sys::clock;
+use crate::sys::{blocking, clock, lock};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -41,7 +39,7 @@ impl Worker {
         let lost = || Fault::new(FaultKind::ConnectionLost);
         // A custom TLS connector that panics must not stop the other handshakes.
         let mut handshake = Box::pin(AssertUnwindSafe(handshake).catch_unwind());
-        let (ticket, ready) = (locked(&self.0).ticket(), Arc::new(Ready::default()));
+        let (ticket, ready) = (lock(&self.0).ticket(), Arc::new(Ready::default()));
         loop {
             let (sender, polled) = oneshot::channel();
             let waker = Waker::from(Arc::clone(&ready));
@@ -63,7 +61,7 @@ impl Worker {
     }
 
     fn submit(&self, ticket: u64, job: impl FnOnce(Result<(), Fault>) + Send + 'static) {
-        let mut queue = locked(&self.0);
+        let mut queue = lock(&self.0);
         queue.jobs.insert(ticket, Box::new(job));
         if !std::mem::replace(&mut queue.is_running, true) {
             // A task of its own, because the other handshakes depend on it if this one is dropped.
@@ -75,7 +73,7 @@ impl Worker {
 /// Empties the queue on another thread, or else fails its jobs.
 async fn run_jobs(queue: Arc<Mutex<Queue>>) {
     let drain = move |started: Result<(), Fault>| {
-        let jobs = std::iter::from_fn(|| locked(&queue).pop());
+        let jobs = std::iter::from_fn(|| lock(&queue).pop());
         jobs.for_each(|job| job(started.clone()));
     };
 

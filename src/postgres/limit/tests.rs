@@ -97,12 +97,12 @@ impl Load {
             sleep(TICK).await;
             limit.tick(TICK);
             outcome.took += TICK;
-            outcome.peak = outcome.peak.max(locked(&limit.schedule).used);
+            outcome.peak = outcome.peak.max(lock(&limit.schedule).used);
             while let Some(wait) = running.try_join_next() {
                 outcome.longest_wait = outcome.longest_wait.max(wait.unwrap());
             }
         }
-        assert!(!limit.is_raised() || locked(&limit.schedule).used > 0);
+        assert!(!limit.is_raised() || lock(&limit.schedule).used > 0);
         outcome
     }
 }
@@ -120,7 +120,7 @@ fn cancelled_requests_pass_their_slots_on() {
     assert!((&mut last).now_or_never().is_none());
     drop(served);
     assert!(last.now_or_never().is_some());
-    assert_eq!(locked(&limit.schedule).used, 0);
+    assert_eq!(lock(&limit.schedule).used, 0);
 }
 
 #[tokio::test(start_paused = true)]
