@@ -5,7 +5,7 @@
 
 use super::client::{Client, Event};
 use super::shared::{Core, LockFactory, Message};
-use super::tasks::{Engine, Tasks};
+use super::tasks::{TaskContext, Tasks};
 use crate::master::Endpoint;
 use crate::quorum::Moment;
 use crate::sys::clock;
@@ -41,7 +41,7 @@ pub(super) async fn serve(
         clock::now(),
     );
     let client = Rc::new(RefCell::new(client));
-    let engine = Engine::new(core, endpoints, Rc::clone(&client));
+    let engine = TaskContext::new(core, endpoints, Rc::clone(&client));
     let tasks = Tasks::start(&engine);
 
     let (stop, stopping) = oneshot::channel();
@@ -72,7 +72,7 @@ pub(super) async fn serve(
 
 struct Driver {
     client: Rc<RefCell<Client>>,
-    engine: Rc<Engine>,
+    engine: Rc<TaskContext>,
     tasks: Rc<Tasks>,
     stop: Option<oneshot::Sender<mpsc::Sender<()>>>,
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// What a task may do: report what its socket did, see the state of the masters, and query them.
-pub(crate) struct Engine {
+pub(crate) struct TaskContext {
     pub(super) core: Arc<Core>,
     pub(super) quorum_config: QuorumConfig,
     pub(super) endpoints: Vec<Endpoint>,
@@ -35,7 +35,7 @@ pub(crate) struct Engine {
     pub(super) retired_sockets: Cell<usize>,
 }
 
-impl Engine {
+impl TaskContext {
     pub(crate) fn new(
         core: Arc<Core>,
         endpoints: Vec<Endpoint>,
@@ -81,7 +81,7 @@ impl Engine {
 }
 
 /// What tasks report. Each of these calls the method of the same name on the client or a link.
-impl Engine {
+impl TaskContext {
     pub(super) fn handle_handshake(&self, master: usize, connected: Option<&Connected>) {
         self.link(master).handle_handshake(connected);
     }
@@ -127,7 +127,7 @@ impl Engine {
 }
 
 /// What tasks ask.
-impl Engine {
+impl TaskContext {
     /// The background raises of fencing counters that are not finished, counted per master.
     pub(super) fn pending_raises(&self) -> usize {
         self.client.borrow().pending_raises()

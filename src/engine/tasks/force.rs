@@ -1,6 +1,6 @@
 //! An operator's changes to one resource: a forced release, and raising its counter.
 
-use super::Engine;
+use super::TaskContext;
 use super::inspect::{broadcast, gather};
 use crate::answer::{Answer, MasterAnswer};
 use crate::engine::client::{Command, Replay};
@@ -11,7 +11,7 @@ use crate::sys::random;
 use std::sync::Arc;
 
 /// Deletes `key` regardless of its holder.
-pub(super) async fn force_release(engine: &Engine, key: &Key) -> Vec<MasterAnswer> {
+pub(super) async fn force_release(engine: &TaskContext, key: &Key) -> Vec<MasterAnswer> {
     let core = &engine.core;
     let all = engine.core.all_masters();
     let results = broadcast(engine, all, Replay::IfNotRun, &entry::remove(key)).await;
@@ -37,7 +37,7 @@ pub(super) async fn force_release(engine: &Engine, key: &Key) -> Vec<MasterAnswe
 }
 
 /// Raises the fencing counter of `key` to at least `value` on every master that answers.
-pub(super) async fn raise_counter(engine: &Engine, key: Key, value: Fence) -> Vec<Answer> {
+pub(super) async fn raise_counter(engine: &TaskContext, key: Key, value: Fence) -> Vec<Answer> {
     engine.reachable().await;
     let keys = Keys::One(key);
     let all = engine.core.all_masters();

@@ -1,7 +1,7 @@
 //! Looks up holder records.
 
 use super::admission::AdmissionDriver;
-use super::{Engine, inspect, trust};
+use super::{TaskContext, inspect, trust};
 use crate::answer::Answer;
 use crate::engine::shared::{Lookup, Trust};
 use crate::master::commands::holder;
@@ -25,7 +25,7 @@ struct Reply {
 
 /// Finds out whose keys the masters have, which explains a denial. The `slow` ones are not asked.
 pub(super) async fn find_holder(
-    engine: &Engine,
+    engine: &TaskContext,
     key: &Key,
     slow: Members,
     deadline: Moment,
@@ -62,7 +62,7 @@ pub(super) async fn find_leader(admission: &AdmissionDriver, key: &Key) -> Looku
 
 /// Reads `key` and its record on `masters`, until the replies are conclusive.
 async fn read(
-    engine: &Engine,
+    engine: &TaskContext,
     key: &Key,
     masters: Members,
     deadline: Moment,

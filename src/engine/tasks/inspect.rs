@@ -1,6 +1,6 @@
 //! Reads keys on several masters.
 
-use super::Engine;
+use super::TaskContext;
 use crate::engine::client::{Command, Replay};
 use crate::master::commands::{entry, parse};
 use crate::master::{Entry, Fault, FaultKind, Key, KeyState, Keys, Script};
@@ -12,7 +12,7 @@ use std::vec;
 
 /// Sends one request to each of `masters`. Results are indexed by master; silence is a timeout.
 pub(super) async fn gather(
-    engine: &Engine,
+    engine: &TaskContext,
     masters: Members,
     replay: Replay,
     timeout: Duration,
@@ -37,7 +37,7 @@ pub(super) async fn gather(
 }
 
 /// Names the replicas instead of a timeout, if the primary was last seen without their confirmation.
-pub(super) fn explain_timeout(engine: &Engine, master: usize, fault: Fault) -> Fault {
+pub(super) fn explain_timeout(engine: &TaskContext, master: usize, fault: Fault) -> Fault {
     let unconfirmed = engine.links()[master].unconfirmed.clone();
     let is_timeout = fault.kind() == FaultKind::Timeout;
     unconfirmed.filter(|_| is_timeout).unwrap_or(fault)
@@ -45,7 +45,7 @@ pub(super) fn explain_timeout(engine: &Engine, master: usize, fault: Fault) -> F
 
 /// Sends the same `commands` to each of `masters`, and waits for the usual timeout.
 pub(super) async fn broadcast(
-    engine: &Engine,
+    engine: &TaskContext,
     masters: Members,
     replay: Replay,
     commands: &[Cmd],
@@ -57,7 +57,7 @@ pub(super) async fn broadcast(
 
 /// Reads each `(master, key)` of `targets`, with one request per master. Returns by `deadline`.
 pub(super) async fn read(
-    engine: &Engine,
+    engine: &TaskContext,
     targets: &[(usize, Key)],
     timeout: Duration,
     deadline: Moment,
@@ -79,7 +79,7 @@ pub(super) async fn read(
 
 /// Returns, per master, the indexes of the `keys` that exist. Only `masters` are asked.
 pub(super) async fn find_existing(
-    engine: &Engine,
+    engine: &TaskContext,
     keys: &[Key],
     masters: Members,
 ) -> Vec<Result<Vec<usize>, Fault>> {
@@ -90,7 +90,7 @@ pub(super) async fn find_existing(
 
 /// Reads all `keys` on the first quorum of masters to answer, or on fewer if `timeout` passes.
 pub(super) async fn read_on_quorum(
-    engine: &Engine,
+    engine: &TaskContext,
     keys: &Keys,
     timeout: Duration,
 ) -> Vec<Vec<KeyState>> {

@@ -1,6 +1,6 @@
 //! An operator's work on restart markers: diagnosis, manual admission and a new maximum TTL.
 
-use super::Engine;
+use super::TaskContext;
 use super::admission::{AdmissionDriver, State};
 use super::inspect::explain_timeout;
 use super::period::witness_keys;
@@ -21,7 +21,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(super) struct Maintenance {
-    pub(super) engine: Rc<Engine>,
+    pub(super) engine: Rc<TaskContext>,
     pub(super) admission: Rc<AdmissionDriver>,
     pub(super) repairs: Rc<Repairs>,
 }

@@ -1,10 +1,10 @@
 //! The tasks of the engine thread, which do what takes several round trips.
 //!
-//! Each owns its state, if it has any, and reaches the masters through the [`Engine`]. Its fields
+//! Each owns its state, if it has any, and reaches the masters through the [`TaskContext`]. Its fields
 //! name the other tasks that it depends on.
 
 mod admission;
-mod engine;
+mod context;
 mod fence_storage;
 mod force;
 mod holder;
@@ -21,7 +21,7 @@ mod supervisor;
 mod trust;
 
 pub(crate) use admission::RelayedReading;
-pub(super) use engine::Engine;
+pub(super) use context::TaskContext;
 pub(crate) use period::period_replies;
 
 use crate::engine::client::Link;
@@ -44,7 +44,7 @@ const EXPIRY_CHECK: Duration = Duration::from_millis(100);
 
 /// Routes the driver's requests to the tasks.
 pub(super) struct Tasks {
-    engine: Rc<Engine>,
+    engine: Rc<TaskContext>,
     pub(super) admission: Rc<AdmissionDriver>,
     repairs: Rc<Repairs>,
     restorer: Rc<Restorer>,
@@ -54,7 +54,7 @@ pub(super) struct Tasks {
 
 impl Tasks {
     /// Spawns the permanent tasks.
-    pub(super) fn start(engine: &Rc<Engine>) -> Rc<Self> {
+    pub(super) fn start(engine: &Rc<TaskContext>) -> Rc<Self> {
         let admission = Rc::new(AdmissionDriver::new(engine));
         let repairs = Rc::new(Repairs::new(&admission));
         let tasks = Rc::new(Self {

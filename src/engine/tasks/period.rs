@@ -3,7 +3,7 @@
 //! A round ends when its replies decide. A read then waits a little for the other masters that are
 //! responsive, because any one may have the last copy of a record.
 
-use super::Engine;
+use super::TaskContext;
 use super::admission::AdmissionDriver;
 use super::inspect::gather;
 use crate::engine::client::{Command, Link, Replay};
@@ -124,7 +124,7 @@ async fn ask_period(
 }
 
 fn period_reply(
-    engine: &Engine,
+    engine: &TaskContext,
     reply: Value,
     membership: Membership,
     start: PeriodStart,
@@ -146,7 +146,7 @@ fn period_reply(
     })
 }
 
-fn without_record(engine: &Engine, marker: Option<Marker>, start: PeriodStart) -> PeriodReply {
+fn without_record(engine: &TaskContext, marker: Option<Marker>, start: PeriodStart) -> PeriodReply {
     let quarantine = engine.core.settings.markers.config().quarantine();
     PeriodReply::without_record(marker, start.witnessed(), quarantine)
 }

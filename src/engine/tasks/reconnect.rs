@@ -1,6 +1,6 @@
 //! Reconnects to a master without the backoff, for [`InMemory::recover`](crate::InMemory::recover).
 
-use super::Engine;
+use super::TaskContext;
 use crate::engine::client::{Replay, Status};
 use crate::engine::shared::Membership;
 use crate::master::ask;
@@ -10,7 +10,7 @@ use std::sync::mpsc;
 /// The first try may fail on the old socket, and the second on a handshake that was timing out.
 const TRIES: usize = 3;
 
-impl Engine {
+impl TaskContext {
     /// Marks `master` as connecting at once, so that later requests wait for it. Drops `running` when
     /// the master has answered and its admission is known, or that has failed.
     pub(crate) fn reconnect(self: &Rc<Self>, master: usize, running: mpsc::Sender<()>) {

@@ -17,7 +17,7 @@ mod unmarked;
 
 use self::copy::Copier;
 use self::transfer::{Method, Transfer};
-use super::Engine;
+use super::TaskContext;
 use super::admission::AdmissionDriver;
 use crate::answer::Answer;
 use crate::engine::shared::{Core, Membership, until};
@@ -49,7 +49,7 @@ enum Scope {
 
 /// A handle's knowledge of repairs.
 pub(super) struct Repairs {
-    pub(super) engine: Rc<Engine>,
+    pub(super) engine: Rc<TaskContext>,
     pub(super) admission: Rc<AdmissionDriver>,
     /// For each master that is known to be repaired, its admission at that time.
     complete: RefCell<BTreeMap<usize, Arc<str>>>,

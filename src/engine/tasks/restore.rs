@@ -13,7 +13,7 @@
 mod plan;
 
 use self::plan::{Plan, Readings};
-use super::Engine;
+use super::TaskContext;
 use super::admission::AdmissionDriver;
 use super::repair::{Repairs, repair_reads};
 use crate::engine::client::{Command, Counters, Replay};
@@ -39,7 +39,7 @@ const GRACE: Duration = Duration::from_millis(10);
 type RestoredCounters = BTreeMap<(usize, Key), (Arc<str>, bool)>;
 
 pub(super) struct Restorer {
-    engine: Rc<Engine>,
+    engine: Rc<TaskContext>,
     admission: Rc<AdmissionDriver>,
     repairs: Rc<Repairs>,
     restored: RefCell<RestoredCounters>,

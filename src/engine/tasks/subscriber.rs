@@ -2,7 +2,7 @@
 //!
 //! Invariant: a waiter learns of every confirmed and every lost subscription, in order.
 
-use super::Engine;
+use super::TaskContext;
 use crate::engine::shared::{Mailbox, WakeUps};
 use crate::master::{Fault, FaultKind, Key, Keys, Push, Subscriber};
 use crate::quorum::wait::waiter::WaiterEvent;
@@ -29,7 +29,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const REFUSED_BACKOFF: Duration = Duration::from_secs(60);
 
 pub(crate) struct Subscriptions {
-    engine: Rc<Engine>,
+    engine: Rc<TaskContext>,
     channels: RefCell<BTreeMap<Key, Channel>>,
     feeds: Vec<Feed>,
 }
@@ -59,7 +59,7 @@ struct Feed {
 }
 
 impl Subscriptions {
-    pub(super) fn new(engine: &Rc<Engine>) -> Self {
+    pub(super) fn new(engine: &Rc<TaskContext>) -> Self {
         Self {
             engine: Rc::clone(engine),
             channels: RefCell::default(),

@@ -8,7 +8,7 @@
 //! A replaced socket usually stays silent, so neither `close` nor dropping the handle waits for it.
 //! The thread does, for a few seconds after the last handle.
 
-use super::Engine;
+use super::TaskContext;
 use super::admission::AdmissionDriver;
 use crate::config::group::Node;
 use crate::engine::client::{Encoded, Replay, Status};
@@ -57,7 +57,7 @@ impl Socket {
 }
 
 pub(super) struct Supervisor {
-    pub(super) engine: Rc<Engine>,
+    pub(super) engine: Rc<TaskContext>,
     pub(super) admission: Rc<AdmissionDriver>,
     pub(super) master: usize,
 }

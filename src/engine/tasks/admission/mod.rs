@@ -16,7 +16,7 @@ mod watch;
 
 pub(crate) use relayed::RelayedReading;
 
-use super::Engine;
+use super::TaskContext;
 use crate::engine::client::{Link, Voter};
 use crate::engine::shared::{Clearance, until};
 use crate::master::restart::repair::admission_of;
@@ -46,7 +46,7 @@ const TREATED_AS_NEW: &str = "treating the masters as new, as none has a restart
                               restart empty, use strict mode (`Restarts::Strict`)";
 
 pub(crate) struct AdmissionDriver {
-    pub(super) engine: Rc<Engine>,
+    pub(super) engine: Rc<TaskContext>,
     /// Notified when a verdict may have changed.
     pub(super) changed: Notify,
     state: RefCell<State>,
@@ -85,7 +85,7 @@ struct Master {
 }
 
 impl AdmissionDriver {
-    pub(super) fn new(engine: &Rc<Engine>) -> Self {
+    pub(super) fn new(engine: &Rc<TaskContext>) -> Self {
         let driver = Self {
             engine: Rc::clone(engine),
             changed: Notify::new(),
