@@ -81,6 +81,9 @@
 pub mod quorum;
 
 #[cfg(feature = "client")]
+#[doc(hidden)]
+pub mod __private;
+#[cfg(feature = "client")]
 mod answer;
 #[cfg(feature = "client")]
 pub mod any;

@@ -1,4 +1,4 @@
-//! Serves the command and the Python package, and may change in any release.
+//! What the command and the Python package need of this backend. `__private` exports it.
 
 use super::{Builder, Held, Locks};
 use crate::answer::Answer;

@@ -47,8 +47,6 @@
 // - A *turn* is the head of one of the handle's own queues for a lock (`queue.rs`). Only the request
 //   that has the turn asks the server, and those behind it may share its answer.
 
-#[doc(hidden)]
-pub mod __private;
 mod acquire;
 pub mod barriers;
 mod callers;
@@ -56,6 +54,7 @@ mod cleanups;
 mod commit;
 mod fault;
 mod fence;
+pub(crate) mod front_ends;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod guard;

@@ -1,8 +1,9 @@
 //! Passwords that change while a handle is in use, and the samples of a refused one.
 
 use crate::support::{completes, secs};
+use quorumlock::__private;
 use quorumlock::config::Credentials;
-use quorumlock::postgres::{__private, Locks};
+use quorumlock::postgres::Locks;
 use quorumlock::samples::Buffer;
 use quorumlock_masters::Postgres;
 use std::fs;

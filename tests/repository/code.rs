@@ -4,7 +4,7 @@ use crate::files::{File, is_dependencies, read, report, section_keys, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The modules of `src/` and their layers. A file may use its own module and lower layers.
-const MODULES: [(&str, u8); 14] = [
+const MODULES: [(&str, u8); 15] = [
     ("quorum", 0),
     ("config", 1),
     ("sys", 1),
@@ -19,6 +19,7 @@ const MODULES: [(&str, u8); 14] = [
     ("postgres", 9),
     ("testing", 9),
     ("any", 10),
+    ("__private", 11),
 ];
 
 /// The parts of `src/engine`, and the others that each may use.

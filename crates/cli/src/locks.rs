@@ -92,7 +92,7 @@ pub(crate) fn ttl_of(guard: &Guard, asked: Duration) -> Duration {
 async fn postgres(url: &str, settings: &Settings, waiting: &Waiting) -> Result<Locks, Failure> {
     // The wait bounds only this first connection; later ones use the connect timeout.
     let bound = waiting.bound().unwrap_or(Duration::MAX);
-    let connecting = quorumlock::postgres::__private::connect_within(server(url, settings)?, bound);
+    let connecting = quorumlock::__private::connect_within(server(url, settings)?, bound);
     let Some((locks, tls_delay)) = connecting.await? else {
         let waited = crate::durations::show(bound);
         let message = format!("the PostgreSQL server could not be reached within {waited}");
@@ -139,7 +139,7 @@ pub(crate) fn server(
         builder = builder.connect_timeout(timeout);
     }
     if let Some(file) = settings.credentials_file() {
-        builder = quorumlock::postgres::__private::reread_masters_file(builder, file.to_owned());
+        builder = quorumlock::__private::reread_masters_file(builder, file.to_owned());
     }
     #[cfg(not(feature = "tls"))]
     settings.certificates()?;
