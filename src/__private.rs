@@ -3,6 +3,7 @@
 //! This is no part of the public API, and may change in any release. So the command depends on the
 //! library's exact version. An item that a release has exported elsewhere must stay there.
 
+pub use crate::master::layout;
 #[cfg(feature = "postgres")]
 pub use crate::postgres::front_ends::{
     connect_within, count_failed_acquisition, keep_samples_in, reread_masters_file, show_resource,

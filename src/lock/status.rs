@@ -4,9 +4,10 @@ use super::handle::{Redlock, name, names};
 use super::period::recorded_start;
 use crate::engine::{Membership, Trust};
 use crate::error::Error;
-use crate::master::commands::{holder, queue};
+use crate::master::commands::queue;
 use crate::master::{
-    Entry, Fault, Holder, Key, KeyState, counter_of, period_record_of, writers_of,
+    Entry, Fault, Holder, Key, KeyState, counter_of, holder_record_of, period_record_of, queue_of,
+    slots_of, writers_of,
 };
 use crate::quorum::status::{Conclusion, Content, conclude};
 use crate::quorum::{
@@ -90,12 +91,11 @@ impl Redlock {
             let keys = [
                 Arc::clone(key),
                 counter_of(key).into(),
-                holder::record_of(key),
+                holder_record_of(key),
                 writers_of(key),
                 period_record_of(key),
-                queue::key_of(key),
-                // Waiters for a semaphore's permits queue under this name.
-                queue::key_of(&[key, &b"#slots"[..]].concat()),
+                queue_of(key),
+                queue_of(&slots_of(key)),
             ];
             targets.extend(
                 (0..quorum_config.masters).flat_map(|master| keys.clone().map(|key| (master, key))),

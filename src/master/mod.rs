@@ -1,4 +1,4 @@
-//! One master: its address, handshake, commands, replies and faults.
+//! One master: its address, handshake, key names, commands, replies and faults.
 //!
 //! This layer knows nothing of quorums or other masters.
 
@@ -6,24 +6,26 @@ pub(crate) mod commands;
 mod fault;
 mod group;
 mod keys;
+pub mod layout;
 #[cfg(feature = "testing")]
 mod memory;
 mod net;
 mod quoted;
 pub(crate) mod restart;
 
-pub(crate) use commands::counters::{counter_of, note_of, raise, restore, spread};
+pub(crate) use commands::counters::{raise, restore, spread};
 pub(crate) use commands::entry::Entry;
 pub use commands::entry::KeyState;
 pub use commands::holder::Holder;
 pub(crate) use commands::merge::merge;
-pub(crate) use commands::period::{period_record, period_record_of, was_recorded};
+pub(crate) use commands::period::{period_record, was_recorded};
 pub(crate) use commands::primitive::{DeleteCommand, NotifyMode, Primitive, primitive_for};
-pub(crate) use commands::read_lock::{Listed, writers_of};
+pub(crate) use commands::read_lock::Listed;
 pub(crate) use commands::scripts::Script;
 pub use fault::{Fault, FaultKind};
 pub(crate) use group::{Confirmation, Group, Survey, links};
 pub(crate) use keys::{Key, Keys};
+pub(crate) use layout::*;
 #[cfg(all(test, feature = "testing"))]
 pub(crate) use memory::{Front, Snapshot, Stream, script_name};
 #[cfg(feature = "testing")]
@@ -32,12 +34,11 @@ pub use net::address::MasterAddress;
 use net::address::same_address;
 pub(crate) use net::connect::Connected;
 pub(crate) use net::endpoint::Endpoint;
-pub(crate) use net::subscriber::{Push, Subscriber, channel};
+pub(crate) use net::subscriber::{Push, Subscriber};
 pub(crate) use quoted::{Quoted, Text};
-pub(crate) use restart::cause::CAUSE_KEY;
 pub use restart::cause::QuarantineCause;
 pub(crate) use restart::check::{AdmissionCheck, MarkerCheck};
-pub(crate) use restart::marker::{LINEAGE_KEY, ServerReport, server_time, swap, swapped};
+pub(crate) use restart::marker::{ServerReport, server_time, swap, swapped};
 #[cfg(any(test, fuzzing))]
 pub(crate) use {net::connect::field as info_field, net::subscriber::parse_push};
 

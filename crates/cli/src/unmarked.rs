@@ -11,7 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorumlock::quorum::MARKER_KEY;
+use quorumlock::__private::layout::{ADMISSION_KEYS, GROUP_KEYS, period_record_of};
 use quorumlock::{Builder, Diagnosis, Membership, Redlock, Restarts};
 
 use crate::exit::Exit;
@@ -23,16 +23,6 @@ use crate::{direct, session};
 
 /// How often to look again while masters are missing.
 const RECHECK_EVERY: Duration = Duration::from_millis(250);
-
-/// What a client stores on a master while it waits for its admission.
-const ADMISSION_KEYS: [&str; 2] = [MARKER_KEY, "quorumlock:repair"];
-
-/// What it also stores on a group. Even a read-only handle writes the first.
-const GROUP_KEYS: [&str; 3] = [
-    "quorumlock:confirm",
-    "quorumlock:lineage",
-    "quorumlock:links",
-];
 
 const STRICT_HINT: &str =
     "hint: if your clients use --restarts strict, run this with the same mode";
@@ -197,7 +187,7 @@ async fn is_job_absent(settings: &Settings, resource: &[u8]) -> bool {
     };
     let limit = settings.connect_timeout();
     let lock = [settings.prefix().unwrap_or_default(), resource].concat();
-    let record = [b"quorumlock:done:".as_slice(), &lock].concat();
+    let record = period_record_of(&lock);
 
     // The lock is read first, because a running job writes its record before it releases.
     let lacks_both = async |master: &direct::Entry| -> direct::QueryResult<bool> {

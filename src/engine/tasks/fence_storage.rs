@@ -9,10 +9,10 @@
 use super::repair::Repairs;
 use crate::answer::Answer;
 use crate::engine::client::Replay;
-use crate::master::commands::counters::{FLOORS, floor_key, parse_counter, storage_of};
+use crate::master::commands::counters::{FLOORS, parse_counter, storage_of};
 use crate::master::commands::parse::into_result;
 use crate::master::commands::scan::Page;
-use crate::master::{Fault, FaultKind, Script, ask};
+use crate::master::{Fault, FaultKind, Script, ask, floor_key};
 
 impl Repairs {
     /// Reads one page of the counters and notes under `prefix`.

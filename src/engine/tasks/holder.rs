@@ -4,8 +4,7 @@ use super::admission::AdmissionDriver;
 use super::{TaskContext, inspect, trust};
 use crate::answer::Answer;
 use crate::engine::shared::{Lookup, Trust};
-use crate::master::commands::holder;
-use crate::master::{Holder, Key};
+use crate::master::{Holder, Key, holder_record_of};
 use crate::quorum::status::{Conclusion, Content, conclude};
 use crate::quorum::{Certainty, Members, Moment, Readers, stable_hash};
 use crate::sys::clock;
@@ -75,7 +74,7 @@ async fn read(
     };
 
     let read = async |master| {
-        let targets = [(master, Arc::clone(key)), (master, holder::record_of(key))];
+        let targets = [(master, Arc::clone(key)), (master, holder_record_of(key))];
         let entries = inspect::read(engine, &targets, Duration::MAX, deadline).await;
         let content = match (&entries[0], &entries[1]) {
             (Err(fault), _) | (_, Err(fault)) => {

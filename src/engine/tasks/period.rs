@@ -9,8 +9,10 @@ use super::inspect::gather;
 use crate::engine::client::{Command, Link, Replay};
 use crate::engine::shared::{Core, Membership};
 use crate::master::commands::parse::{self, into_result};
-use crate::master::commands::period::{WITNESS_KEY, as_witness, forgotten_of, witness_record};
-use crate::master::{Fault, FaultKind, ask, period_record, period_record_of, was_recorded};
+use crate::master::commands::period::{as_witness, forgotten_of, witness_record};
+use crate::master::{
+    Fault, FaultKind, WITNESS_KEY, ask, period_record, period_record_of, was_recorded,
+};
 use crate::quorum::{
     MAX_TIMEOUT, Marker, PeriodCheck, PeriodReply, PeriodStart, PeriodStep, ServerTime,
 };

@@ -17,8 +17,8 @@
 //! The `floors` arguments say whether the connection may access floors.
 
 use super::parse;
-use crate::master::{Fault, FaultKind, Keys, Script};
-use crate::quorum::{Fence, RESERVED_PREFIX, Token};
+use crate::master::{Fault, FaultKind, Keys, Script, counter_of, floor_key, note_of};
+use crate::quorum::{Fence, Token};
 use redis::{Cmd, Value};
 
 /// The number of floors, which is part of the stored format. With fewer, concurrent attempts on
@@ -111,24 +111,10 @@ pub(crate) fn storage_of<'a>(
         .chain(locks.filter(move |_| floors).map(floor_of))
 }
 
-pub(crate) fn floor_key(index: u32) -> Vec<u8> {
-    format!("quorumlock:floor:{index}").into_bytes()
-}
-
 /// A lock key's floor, chosen by 32-bit FNV-1a.
 pub(crate) fn floor_of(key: &[u8]) -> Vec<u8> {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     floor_key(key.iter().fold(0x811c_9dc5, step) % FLOORS)
-}
-
-pub(crate) fn counter_of(key: &[u8]) -> Vec<u8> {
-    [RESERVED_PREFIX, b"fence:", key].concat()
-}
-
-/// The key that records a counter's restoration. It cannot collide with a counter, because no
-/// lock key starts with the reserved prefix.
-pub(crate) fn note_of(key: &[u8]) -> Vec<u8> {
-    counter_of(&[RESERVED_PREFIX, key].concat())
 }
 
 /// Parses a counter or floor; `None` if it is missing.

@@ -1,8 +1,7 @@
 //! Commands that read or delete a key regardless of its holder, and their replies.
 
-use super::holder;
 use super::parse::into_result;
-use crate::master::{Fault, FaultKind, Holder, ask};
+use crate::master::{Fault, FaultKind, Holder, ask, holder_record_of};
 use crate::quorum::wait::waiter::Found;
 use crate::quorum::{Readers, holder_of};
 use redis::{Cmd, Value};
@@ -109,7 +108,7 @@ pub(crate) fn parse_existing(reply: Option<Value>) -> Result<Vec<usize>, Fault> 
 
 /// Deletes a lock and its holder record. It reads both first, since the lock may have changed hands.
 pub(crate) fn remove(key: &[u8]) -> [Cmd; 4] {
-    let record = holder::record_of(key);
+    let record = holder_record_of(key);
     [
         ask(&[b"GET", &record]),
         ask(&[b"GET", key]),

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a record counts only if it names the lock's token, so a stale one is harmless.
 
-use crate::master::{Key, Keys, Quoted, Script, ask};
+use crate::master::{Key, Keys, Quoted, Script, ask, holder_record_of};
 use crate::quorum::{Fence, MAX_LABEL_BYTES, Token};
 use redis::Cmd;
 use std::fmt;
@@ -97,11 +97,6 @@ impl fmt::Display for Holder {
     }
 }
 
-/// The key of the record of the lock `key`.
-pub(crate) fn record_of(key: &[u8]) -> Key {
-    [b"quorumlock:holder:", key].concat().into()
-}
-
 /// A pseudo-key, whose release [`channel`](crate::master::channel) reports that the record was written or deleted.
 pub(crate) fn changes_of(key: &[u8]) -> Key {
     [key, b"#holder"].concat().into()
@@ -110,7 +105,7 @@ pub(crate) fn changes_of(key: &[u8]) -> Key {
 /// Gives the records of `token` the expiry of its locks, or deletes them if the locks are gone.
 /// A missing record is created only if `record` is given.
 pub(crate) fn sync(keys: &Keys, token: &Token, record: Option<&str>) -> Cmd {
-    let records = keys.iter().map(|key| record_of(key));
+    let records = keys.iter().map(|key| holder_record_of(key));
     let mut cmd = Script::Holder.eval(keys.iter().cloned().chain(records));
     cmd.arg(token.as_str()).arg(record);
     cmd

@@ -5,12 +5,9 @@
 
 use super::parse;
 use crate::master::restart::repair::admission_of;
-use crate::master::{Fault, FaultKind, Key, Script};
+use crate::master::{Fault, FaultKind, Script, period_record_of};
 use crate::quorum::{MAX_CLOCK_LEAD, Marker, PeriodStart, ServerTime};
 use redis::{Cmd, Value};
-
-/// The witness record that a repair writes, for all jobs.
-pub(crate) const WITNESS_KEY: &str = "quorumlock:periods";
 
 /// The witness record that `forget` writes, for the job under `key`. Whatever ACL allows the job's
 /// record allows this key.
@@ -34,11 +31,6 @@ pub(crate) fn as_witness(marker: Marker, records: &[Value]) -> Marker {
         .filter_map(since)
         .fold(marker.since, Ord::min);
     Marker { since, ..marker }
-}
-
-/// The key that stores the start of the last recorded period of the job whose lock is `key`.
-pub(crate) fn period_record_of(key: &[u8]) -> Key {
-    [b"quorumlock:done:", key].concat().into()
 }
 
 /// Asks whether the job under `key` is done for the period at `start`, and records it if `writes`.

@@ -9,7 +9,7 @@
 //!
 //! Invariant: the script is never given the lock's key, so it cannot affect mutual exclusion.
 
-use crate::master::{Key, Script, channel};
+use crate::master::{Key, Script, channel, queue_of};
 use redis::Cmd;
 use std::iter::once;
 use std::time::Duration;
@@ -24,11 +24,6 @@ const MAX_ENTRIES: usize = 128;
 /// A pseudo-key, on whose release [`channel`] waiter `id` is told that it is the first in line.
 pub(crate) fn turn_of(key: &[u8], id: &str) -> Key {
     [key, b"#turn:", id.as_bytes()].concat().into()
-}
-
-/// The key of the queue for `key`.
-pub(crate) fn key_of(key: &[u8]) -> Key {
-    [b"quorumlock:queue:", key].concat().into()
 }
 
 /// The ids of the waiters in a stored queue.
@@ -57,7 +52,7 @@ pub(crate) fn entry_id(handle: &str, several_holders: bool) -> String {
 
 /// The call of `queue.lua` that applies `change`. It returns 1 if a waiter is ahead of `id`, or 0.
 pub(crate) fn update(key: &[u8], id: &str, change: Change) -> Cmd {
-    let mut cmd = Script::Queue.eval(once([b"quorumlock:queue:", key].concat()));
+    let mut cmd = Script::Queue.eval(once(queue_of(key).to_vec()));
     cmd.arg(id).arg(channel(&turn_of(key, "")));
     cmd.arg(LEASE_MS).arg(MAX_ENTRIES);
     match change {

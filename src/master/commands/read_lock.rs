@@ -4,16 +4,11 @@
 //! extends the lock's, so that an ACL pattern for the lock's prefix covers it.
 
 use super::parse::{self, Acquired};
-use crate::master::{DeleteCommand, Fault, FaultKind, Key, Keys, NotifyMode, Primitive, Script};
+use crate::master::{
+    DeleteCommand, Fault, FaultKind, Key, Keys, NotifyMode, Primitive, Script, writers_of,
+};
 use crate::quorum::{MAX_READERS, Token};
 use redis::{Cmd, Value};
-
-const WRITERS_SUFFIX: &[u8] = b"#writers";
-
-/// The key that lists the writers waiting for `key`.
-pub(crate) fn writers_of(key: &[u8]) -> Key {
-    [key, WRITERS_SUFFIX].concat().into()
-}
 
 /// An entry in one of a lock's two lists.
 pub(crate) enum Listed {

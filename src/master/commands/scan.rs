@@ -1,9 +1,10 @@
 //! Scans a master for fencing counters, floors and restoration notes; `counters.rs` explains them.
 
 use super::parse;
-use super::period::WITNESS_KEY;
-use crate::master::restart::repair::REPAIR_KEY;
-use crate::master::{CAUSE_KEY, Fault, Key, LINEAGE_KEY, counter_of, note_of};
+use crate::master::{
+    CAUSE_KEY, FENCING_PATTERN, FLOOR_PREFIX, Fault, Key, LINEAGE_KEY, REPAIR_KEY, WITNESS_KEY,
+    counter_of, note_of,
+};
 use crate::quorum::RESERVED_PREFIX;
 use redis::{Cmd, Value};
 
@@ -36,8 +37,7 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn scan(cursor: u64) -> Cmd {
-        // The pattern covers both `quorumlock:fence:` and `quorumlock:floor:`.
-        scan(cursor, "quorumlock:f*")
+        scan(cursor, FENCING_PATTERN)
     }
 
     /// Parses the reply to [`scan`](Self::scan), and keeps the counters and notes under `prefix`.
@@ -60,7 +60,7 @@ impl Page {
                     page.locks.push(lock.into())
                 }
                 Some(_) if key.starts_with(&note_prefix) && !is_record => page.notes.push(key),
-                None if key.starts_with(b"quorumlock:floor:") => page.has_floors = true,
+                None if key.starts_with(FLOOR_PREFIX.as_bytes()) => page.has_floors = true,
                 _ => {}
             }
         }

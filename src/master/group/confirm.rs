@@ -6,14 +6,10 @@
 use super::{Group, links};
 use crate::master::commands::parse;
 use crate::master::net::connect::field;
-use crate::master::{Fault, FaultKind, Script, ask};
+use crate::master::{CONFIRM_KEY, Fault, FaultKind, Script, ask};
 use crate::quorum::{Replication, must_confirm};
 use redis::{Cmd, Value};
 use std::time::Duration;
-
-/// `WAIT` covers a connection's own writes, so after a read it would succeed on old acknowledgements.
-/// Rewriting this key gives it a new write. `links.rs` explains its value.
-const CONFIRM_KEY: &str = "quorumlock:confirm";
 
 /// The commands that confirm everything before them on a connection.
 #[derive(Clone, Debug)]
@@ -62,6 +58,8 @@ impl Group {
         })
     }
 
+    /// `WAIT` covers a connection's own writes, so after a read it would succeed on old acknowledgements.
+    /// Rewriting this key gives it a new write.
     pub(crate) fn confirm_key(&self) -> Vec<u8> {
         self.key(CONFIRM_KEY)
     }

@@ -9,12 +9,11 @@ use super::Group;
 use crate::master::commands::parse;
 use crate::master::net::connect::field_text;
 use crate::master::net::transport::Connection;
-use crate::master::{Fault, Script, ask};
+use crate::master::{Fault, LINKS_KEY, Script, ask};
 use crate::quorum::{ReplicaLine, Replication, must_stay, stable_hash};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-const LINKS_KEY: &str = "quorumlock:links";
 /// What version 0.1.1 writes in place of the count.
 pub(crate) const ERASED_SYNCS: &[u8] = b"1";
 

@@ -10,8 +10,7 @@ mod reconnect;
 
 pub(crate) use confirm::{Confirmation, Survey};
 
-use super::commands::counters::note_of;
-use super::{Fault, FaultKind};
+use super::{Fault, FaultKind, note_of};
 use crate::config::Topology;
 use crate::config::group::{GroupConfig, Node};
 use crate::quorum::MARKER_KEY;

@@ -5,6 +5,7 @@ use super::super::commands::queue;
 use super::process::server_time;
 use super::store::Store;
 use super::{Memory, Mode, Next, wire};
+use crate::master::queue_of;
 use crate::quorum::{RESERVED_PREFIX, RunId, ServerTime};
 use std::sync::Arc;
 
@@ -140,7 +141,7 @@ impl Memory {
 
     /// The keys in whose stored queue the handle with this ID is behind another one.
     pub(crate) fn queues_with_others_before(&self, handle: &str) -> Vec<Vec<u8>> {
-        let (store, prefix) = (&self.lock().store, queue::key_of(b""));
+        let (store, prefix) = (&self.lock().store, queue_of(b""));
         let is_behind = |key: &&[u8]| {
             let mut waiters = queue::waiters_in(store.get(key).ok().flatten().unwrap_or_default());
             waiters.any(|id| !id.starts_with(handle)) && waiters.any(|id| id.starts_with(handle))

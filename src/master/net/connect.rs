@@ -7,9 +7,10 @@
 use super::endpoint::Announcer;
 use super::open::open;
 use super::transport::Connection;
-use crate::master::commands::counters::floor_key;
 use crate::master::commands::parse;
-use crate::master::{Confirmation, DeleteCommand, Endpoint, Fault, FaultKind, Group, Script, ask};
+use crate::master::{
+    Confirmation, DeleteCommand, Endpoint, Fault, FaultKind, Group, Script, ask, floor_key,
+};
 use crate::quorum::MARKER_KEY;
 use redis::Value;
 use redis::aio::MultiplexedConnection;

@@ -5,17 +5,10 @@
 
 use super::open::config;
 use super::transport::Connection;
-use crate::master::{Endpoint, Fault, FaultKind, Key, ask};
+use crate::master::{CHANNEL_PREFIX, Endpoint, Fault, FaultKind, Key, ask, channel};
 use crate::quorum::stable_hash;
 use redis::{PushInfo, PushKind, Value};
 use std::time::Duration;
-
-const CHANNEL: &[u8] = b"quorumlock:free:";
-
-/// The channel on which releases of `key` are published.
-pub(crate) fn channel(key: &[u8]) -> Vec<u8> {
-    [CHANNEL, key].concat()
-}
 
 /// An event on a pub/sub connection.
 #[derive(Debug)]
@@ -100,7 +93,7 @@ pub(crate) fn parse_push(push: PushInfo) -> Option<Push> {
 
 fn key_of(channel: &Value) -> Option<Key> {
     match channel {
-        Value::BulkString(bytes) => bytes.strip_prefix(CHANNEL).map(Key::from),
+        Value::BulkString(bytes) => bytes.strip_prefix(CHANNEL_PREFIX).map(Key::from),
         _ => None,
     }
 }

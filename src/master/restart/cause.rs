@@ -9,9 +9,6 @@ use crate::quorum::{Marker, MarkerState, ServerTime};
 use std::fmt;
 use std::time::Duration;
 
-/// Records the cause of the latest quarantine.
-pub(crate) const CAUSE_KEY: &str = "quorumlock:cause";
-
 /// The uptime has whole seconds, so a time derived from it can be this much later than the start.
 const UPTIME_ERROR: Duration = Duration::from_secs(2);
 

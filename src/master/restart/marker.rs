@@ -14,9 +14,6 @@ use crate::quorum::{Replication, ServerFacts, ServerTime};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-/// Records the replication ID under which a promoted server was admitted.
-pub(crate) const LINEAGE_KEY: &str = "quorumlock:lineage";
-
 /// Commands that can remove the marker, or erase the evidence of that. Before Redis 7, subcommands
 /// are counted under their command.
 const DELETING: [&str; 12] = [

@@ -12,8 +12,6 @@ use crate::quorum::{CopyStage, Fence, Marker};
 use redis::Value;
 use std::sync::Arc;
 
-pub(crate) const REPAIR_KEY: &str = "quorumlock:repair";
-
 pub(crate) fn admission_of(marker: Marker) -> Arc<str> {
     format!("{} {}", marker.run_id, marker.since.as_millis()).into()
 }

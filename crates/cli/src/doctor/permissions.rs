@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorumlock::__private::layout;
+
 use super::readings::{Permission, Purpose};
 use super::scratch::{LIFETIME, remove};
 use crate::direct::{Connection, Entry};
@@ -15,11 +17,11 @@ pub(super) async fn try_all(
     reply_timeout: Duration,
 ) -> Vec<Permission> {
     let mut tried = Vec::new();
-    let counter = [b"quorumlock:fence:", key].concat();
-    let note = [b"quorumlock:fence:quorumlock:", key].concat();
-    let channel = [b"quorumlock:free:", key].concat();
-    let queue = [b"quorumlock:queue:", key].concat();
-    let holder = [b"quorumlock:holder:", key].concat();
+    let counter = layout::counter_of(key);
+    let note = layout::note_of(key);
+    let channel = layout::channel(key);
+    let queue = layout::queue_of(key);
+    let holder = layout::holder_record_of(key);
     let marker = &entry.master.marker_key();
     let commands: [(&'static str, Purpose, &[&[u8]]); 18] = [
         (

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorumlock::__private::layout::period_record_of;
 use quorumlock::any::{Guard, Locks};
 use quorumlock::{Job, Period};
 use serde_json::{Value, json};
@@ -138,12 +139,7 @@ pub(super) async fn read_record(
 async fn read_from_masters(settings: &Settings, resource: &[u8]) -> Option<SystemTime> {
     /// The year 10000 in Unix milliseconds, which cannot be shown as a date.
     const TOO_LATE: u64 = 253_402_300_800_000;
-    let key = [
-        b"quorumlock:done:",
-        settings.prefix().unwrap_or_default(),
-        resource,
-    ]
-    .concat();
+    let key = period_record_of(&[settings.prefix().unwrap_or_default(), resource].concat());
     let read = async |master: &direct::Entry| {
         let mut connection = master.locate().await?.connect(LIMIT).await?;
         connection.query(&[b"GET", &key]).await

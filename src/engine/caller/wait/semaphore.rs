@@ -6,7 +6,7 @@
 use super::{Acquisition, Attempted, Room};
 use crate::engine::shared::{AcquireRequest, Core, LockState};
 use crate::error::{Error, ErrorKind};
-use crate::master::{Key, KeyState, Keys};
+use crate::master::{Key, KeyState, Keys, slots_of};
 use crate::quorum::wait::waiter::Found;
 use crate::quorum::{
     BadInput, Fanout, Kind, MAX_PERMITS, MAX_SET_BYTES, Occupancy, SlotSearch, SlotStep, slot_name,
@@ -34,7 +34,7 @@ impl Slots {
                 }
                 let key = |slot| core.key_of(&slot_name(request.resources.first(), slot).into());
                 let keys = (0..permits).map(key).collect::<Result<_, _>>()?;
-                request.keys = Keys::One([request.keys.first(), b"#slots"].concat().into());
+                request.keys = Keys::One(slots_of(request.keys.first()));
                 Ok(Some(Self(Keys::of(keys))))
             }
             _ => Err(Error::bad_input(BadInput::PermitsOutOfRange { permits })),

@@ -4,7 +4,7 @@ use super::{AdmissionDriver, State};
 use crate::engine::shared::{Clearance, Sighting};
 use crate::master::commands::parse;
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{Fault, FaultKind, QuarantineCause as Cause, ask};
+use crate::master::{FLUSH_KEY, Fault, FaultKind, QuarantineCause as Cause, ask};
 use crate::quorum::{
     ErasureEvidence, InvalidMarker, Judgement, Known, MarkerState, Moment, Process, RestartPolicy,
     ServerTime,
@@ -12,8 +12,6 @@ use crate::quorum::{
 use crate::sys::clock;
 use std::time::Duration;
 
-/// Holds `RUN_ID SINCE END`: for external locks, that marker's quarantine ends at the server time `END`.
-pub(super) const FLUSH_KEY: &str = "quorumlock:flushed";
 pub(super) const MASTER: usize = 0;
 
 impl AdmissionDriver {

@@ -4,10 +4,12 @@
 //! marker, and the earlier [`Clearance`] stands in for its memory.
 
 use super::State;
-use super::clearance::{FLUSH_KEY, MASTER, disregards_erasures, waive};
+use super::clearance::{MASTER, disregards_erasures, waive};
 use crate::engine::shared::{Clearance, Sighting};
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{CAUSE_KEY, Fault, FaultKind, LINEAGE_KEY, QuarantineCause, ServerReport};
+use crate::master::{
+    CAUSE_KEY, FLUSH_KEY, Fault, FaultKind, LINEAGE_KEY, QuarantineCause, ServerReport,
+};
 use crate::quorum::{Judgement, MARKER_KEY, MarkerEditor, MarkerState, Moment, RestartPolicy};
 use crate::sys::clock;
 use redis::Value;

@@ -5,10 +5,10 @@
 use super::jump::Jump;
 use super::{Repairs, Scope};
 use crate::engine::client::Command;
-use crate::master::commands::counters::{FLOORS, floor_key, parse_counter, raise_keys};
+use crate::master::commands::counters::{FLOORS, parse_counter, raise_keys};
 use crate::master::commands::entry;
 use crate::master::commands::parse::into_result;
-use crate::master::{Fault, FaultKind, Keys, ask, counter_of, spread};
+use crate::master::{Fault, FaultKind, Keys, ask, counter_of, floor_key, spread};
 use crate::quorum::{CopyStage, Fence, Members};
 use futures_util::future::try_join_all;
 use redis::{Cmd, Value};

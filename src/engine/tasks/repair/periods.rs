@@ -10,7 +10,7 @@ use crate::master::commands::counters::raise_keys;
 use crate::master::commands::parse;
 use crate::master::commands::period::{as_witness, witness_record};
 use crate::master::commands::scan::{scan, scanned};
-use crate::master::{Fault, FaultKind, ask, period_record_of};
+use crate::master::{Fault, FaultKind, PERIOD_PATTERN, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
 
 const NOT_PERMITTED: &str = "the records of periodic jobs were not repaired; that needs \
@@ -110,7 +110,7 @@ impl Copier<'_> {
         let prefix = period_record_of(self.prefix());
         let mut cursor = 0;
         loop {
-            let page = scan(cursor, "quorumlock:done:*");
+            let page = scan(cursor, PERIOD_PATTERN);
             let (next, mut keys) = scanned(&engine.query(source, page).await?)?;
             keys.retain(|key| key.starts_with(&prefix));
 

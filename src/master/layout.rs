@@ -1,0 +1,78 @@
+//! The names of the keys and channels that clients share. `docs/compatibility.md` lists their contents.
+//!
+//! Invariant: no name ever changes, because clients of other releases use the same masters.
+//!
+//! A `key` argument is a lock's key, with its prefix. Lua scripts and advice about ACLs spell names out.
+
+use super::Key;
+pub use crate::quorum::MARKER_KEY;
+use crate::quorum::RESERVED_PREFIX;
+
+/// Records the cause of the latest quarantine.
+pub(crate) const CAUSE_KEY: &str = "quorumlock:cause";
+/// Rewritten before each `WAIT`; `group/confirm.rs` says why, and `group/links.rs` explains its value.
+pub(crate) const CONFIRM_KEY: &str = "quorumlock:confirm";
+/// Holds `RUN_ID SINCE END`: for external locks, that marker's quarantine ends at the server time `END`.
+pub(crate) const FLUSH_KEY: &str = "quorumlock:flushed";
+/// Records the replication ID under which a promoted server was admitted.
+pub(crate) const LINEAGE_KEY: &str = "quorumlock:lineage";
+pub(crate) const LINKS_KEY: &str = "quorumlock:links";
+pub(crate) const REPAIR_KEY: &str = "quorumlock:repair";
+/// The witness record that a repair writes, for all jobs.
+pub(crate) const WITNESS_KEY: &str = "quorumlock:periods";
+
+/// What a client stores on a master while it waits for its admission.
+pub const ADMISSION_KEYS: [&str; 2] = [MARKER_KEY, REPAIR_KEY];
+/// What it also stores on a group. Even a read-only handle writes the first.
+pub const GROUP_KEYS: [&str; 3] = [CONFIRM_KEY, LINEAGE_KEY, LINKS_KEY];
+
+pub(crate) const CHANNEL_PREFIX: &[u8] = b"quorumlock:free:";
+pub(crate) const FLOOR_PREFIX: &str = "quorumlock:floor:";
+/// Matches counters, their notes, and floors.
+pub(crate) const FENCING_PATTERN: &str = "quorumlock:f*";
+pub(crate) const PERIOD_PATTERN: &str = "quorumlock:done:*";
+
+/// The channel on which releases of `key` are published.
+pub fn channel(key: &[u8]) -> Vec<u8> {
+    [CHANNEL_PREFIX, key].concat()
+}
+
+/// The key of the lock's fencing counter.
+pub fn counter_of(key: &[u8]) -> Vec<u8> {
+    [b"quorumlock:fence:", key].concat()
+}
+
+/// The key that records a counter's restoration. It cannot collide with a counter, because no
+/// lock key starts with the reserved prefix.
+pub fn note_of(key: &[u8]) -> Vec<u8> {
+    counter_of(&[RESERVED_PREFIX, key].concat())
+}
+
+pub(crate) fn floor_key(index: u32) -> Vec<u8> {
+    format!("{FLOOR_PREFIX}{index}").into_bytes()
+}
+
+/// The key that says who holds `key`.
+pub fn holder_record_of(key: &[u8]) -> Key {
+    [b"quorumlock:holder:", key].concat().into()
+}
+
+/// The key that stores the start of the last recorded period of the job whose lock is `key`.
+pub fn period_record_of(key: &[u8]) -> Key {
+    [b"quorumlock:done:", key].concat().into()
+}
+
+/// The key of the queue for `key`.
+pub fn queue_of(key: &[u8]) -> Key {
+    [b"quorumlock:queue:", key].concat().into()
+}
+
+/// The name under which the waiters for a semaphore's permits queue. It is never locked.
+pub(crate) fn slots_of(key: &[u8]) -> Key {
+    [key, b"#slots"].concat().into()
+}
+
+/// The key that lists the writers waiting for `key`.
+pub(crate) fn writers_of(key: &[u8]) -> Key {
+    [key, b"#writers"].concat().into()
+}
