@@ -3,11 +3,10 @@
 //! Invariant: all three accept and refuse the same values. `tests/environment.json` has the cases.
 
 use super::builder::Builder;
-use super::maintenance::Restarts;
-use crate::config::{MasterList, check_prefix, parse_duration, read_file, unquote};
+use super::settings::{pair_identity, parse_path, parse_restarts, with_credentials_from};
+use crate::config::{ConfigError, MasterList, check_prefix, parse_duration, read_file};
 use crate::error::Error;
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 impl Builder {
@@ -47,6 +46,7 @@ impl Builder {
         if let Some(prefix) = variable("PREFIX", prefix)? {
             builder = builder.prefix(prefix);
         }
+        let restarts = |value: &OsStr| parse_restarts(&value.to_string_lossy());
         if let Some(restarts) = variable("RESTARTS", restarts)? {
             builder = builder.restarts(restarts);
         }
@@ -68,15 +68,17 @@ impl Builder {
 
     fn with_env_masters(mut self) -> Result<Self, Error> {
         let listed = variable("MASTERS", master_list)?;
-        let file = variable("MASTERS_FILE", |value| Ok(path(value)))?;
+        let file = variable("MASTERS_FILE", |value| Ok(parse_path(value)))?;
 
         let list = match (listed, file) {
             (Some(list), None) => list,
             (None, Some(file)) => {
-                let list = read_masters(&file).map_err(|cause| invalid("MASTERS_FILE", &cause))?;
+                let list = MasterList::from_file(&file)
+                    .map_err(|error| invalid("MASTERS_FILE", &bad_masters_file(&error)))?;
                 // A pipe can be read only once.
                 if self.credentials.is_none() && file.is_file() {
-                    self = self.with_credentials_from(std::path::absolute(&file).unwrap_or(file));
+                    let file = std::path::absolute(&file).unwrap_or(file);
+                    self = with_credentials_from(self, file, bad_masters_file);
                     self.provided_masters = list.urls().len();
                 }
                 list
@@ -104,34 +106,17 @@ impl Builder {
         Ok(self.masters(list))
     }
 
-    /// Reads the file again at each connect, for credentials only: a lock's masters never change.
-    fn with_credentials_from(self, file: PathBuf) -> Self {
-        self.credentials(move |master| {
-            let list = read_masters(&file);
-            async move {
-                let credentials = list?.credentials(master.address());
-                Ok(credentials.ok_or("the masters file no longer lists this master")?)
-            }
-        })
-    }
-
     fn with_env_tls(mut self) -> Result<Self, Error> {
         let mut tls = std::mem::take(&mut *self.tls);
         if let Some(authorities) = variable("TLS_CA", pem)? {
             tls = tls.authorities(authorities);
         }
 
-        match (variable("TLS_CERT", pem)?, variable("TLS_KEY", pem)?) {
-            (None, None) => {}
-            (Some(certificate), Some(key)) => tls = tls.identity(certificate, key),
-            (Some(both), None) if both.contains("PRIVATE KEY") => {
-                tls = tls.identity(both.clone(), both);
-            }
-            (Some(_), None) | (None, Some(_)) => {
-                return Err(Error::configuration(
-                    "a client certificate needs both QUORUMLOCK_TLS_CERT and QUORUMLOCK_TLS_KEY",
-                ));
-            }
+        let (certificate, key) = (variable("TLS_CERT", pem)?, variable("TLS_KEY", pem)?);
+        let names = "QUORUMLOCK_TLS_CERT and QUORUMLOCK_TLS_KEY";
+        let identity = pair_identity(certificate, key, names).map_err(Error::configuration)?;
+        if let Some((certificate, key)) = identity {
+            tls = tls.identity(certificate, key);
         }
         Ok(self.tls(tls))
     }
@@ -154,28 +139,18 @@ fn master_list(value: &OsStr) -> Result<MasterList, String> {
         .map_err(|error| error.to_string())
 }
 
-fn read_masters(file: &Path) -> Result<MasterList, String> {
-    MasterList::from_file(file).map_err(|error| match error.line() {
+fn bad_masters_file(error: &ConfigError) -> String {
+    match error.line() {
         Some(line) => format!("{error} (line {line} of the masters file)"),
         // The path is not quoted: it may be a URL with a password, set in the wrong variable.
         None => format!("cannot read the masters file: {error}"),
-    })
+    }
 }
 
 fn prefix(value: &OsStr) -> Result<Vec<u8>, String> {
     let bytes = value.as_encoded_bytes();
     check_prefix(bytes).map_err(|error| error.to_string())?;
     Ok(bytes.to_vec())
-}
-
-fn restarts(value: &OsStr) -> Result<Restarts, String> {
-    match &*unquote(&value.to_string_lossy()).to_ascii_lowercase() {
-        "default" => Ok(Restarts::Guarded),
-        "strict" => Ok(Restarts::Strict),
-        "off" => Ok(Restarts::Off),
-        "watchful" => Ok(Restarts::Watchful),
-        _ => Err("expected default, strict, off or watchful".to_owned()),
-    }
 }
 
 fn duration(value: &OsStr) -> Result<Duration, String> {
@@ -188,14 +163,6 @@ fn pem(value: &OsStr) -> Result<String, String> {
         return Err("give the path of a file, not its contents".to_owned());
     }
 
-    let file = path(value);
+    let file = parse_path(value);
     read_file(&file).map_err(|error| format!("cannot read {file:?}: {error}"))
-}
-
-/// A path without the quotes or line end of an environment file, unless the file's name has them.
-fn path(value: &OsStr) -> PathBuf {
-    match value.to_str() {
-        Some(text) if !Path::new(text).exists() => unquote(text).into(),
-        _ => value.into(),
-    }
 }

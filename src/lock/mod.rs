@@ -25,6 +25,8 @@ mod parts;
 mod period;
 #[cfg(feature = "calendar")]
 mod schedule;
+#[cfg(feature = "durations")]
+pub mod settings;
 mod status;
 
 mod clearance;

@@ -1,10 +1,9 @@
 //! A subcommand's connection lifecycle: connect, work, close. A signal cancels and rolls back.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
+use quorumlock::__private::settings::with_credentials_from;
 use quorumlock::any::Locks;
-use quorumlock::config::MasterList;
 use quorumlock::{Builder, Redlock, Restarts};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -182,7 +181,9 @@ pub(crate) async fn connect_to(
         builder = builder.attempt_timeout(timeout);
     }
     if let Some(file) = settings.credentials_file() {
-        builder = with_credentials_from(file.to_owned(), builder);
+        builder = with_credentials_from(builder, file.to_owned(), |error| {
+            format!("the masters file: {error}")
+        });
     }
     let bound = waiting.and_then(Waiting::bound).unwrap_or(Duration::MAX);
     let connected = builder
@@ -259,19 +260,6 @@ fn print_notices(locks: &Locks) {
     for notice in notices {
         render::complain(&notice);
     }
-}
-
-/// Reads the file again at each connect, for credentials only: a lock's masters never change.
-fn with_credentials_from(file: PathBuf, builder: Builder) -> Builder {
-    builder.credentials(move |master| {
-        let list = MasterList::from_file(&file);
-        async move {
-            let list = list.map_err(|error| format!("the masters file: {error}"))?;
-            Ok(list
-                .credentials(master.address())
-                .ok_or("the masters file no longer lists this master")?)
-        }
-    })
 }
 
 #[cfg(test)]

@@ -5,14 +5,15 @@
 use std::cell::OnceCell;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
+use quorumlock::__private::settings::{pair_identity, parse_path, parse_restarts};
 use quorumlock::any::Locks;
 use quorumlock::config::{self, ConfigError, MasterList, Tls};
 use quorumlock::{MasterAddress, Restarts};
 
-use crate::args::{self, Globals};
+use crate::args::Globals;
 use crate::failure::Failure;
 use crate::{durations, names, render};
 
@@ -149,19 +150,9 @@ impl Settings {
     pub(crate) fn certificates(&self) -> Result<Certificates, Failure> {
         let authorities = read_pem("--tls-ca", self.globals.tls_ca.as_deref())?;
         let certificate = read_pem("--tls-cert", self.globals.tls_cert.as_deref())?;
-        let identity = match (
-            certificate,
-            read_pem("--tls-key", self.globals.tls_key.as_deref())?,
-        ) {
-            (None, None) => None,
-            (Some(certificate), Some(key)) => Some((certificate, key)),
-            (Some(both), None) if both.contains("PRIVATE KEY") => Some((both.clone(), both)),
-            _ => {
-                return Err(Failure::bad_input(
-                    "a client certificate needs both --tls-cert and --tls-key",
-                ));
-            }
-        };
+        let key = read_pem("--tls-key", self.globals.tls_key.as_deref())?;
+        let identity = pair_identity(certificate, key, "--tls-cert and --tls-key")
+            .map_err(Failure::bad_input)?;
         Ok(Certificates {
             authorities,
             identity,
@@ -256,6 +247,7 @@ fn read_pem(option: &str, file: Option<&Path>) -> Result<Option<String>, Failure
 
 /// Fills in from variables what no flag has set.
 fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
+    let path = |value: &OsStr| Ok(parse_path(value));
     // The two ways of naming masters are one setting: a flag for either beats both variables.
     if globals.masters.is_none() && globals.masters_file.is_none() {
         globals.masters = variable("QUORUMLOCK_MASTERS");
@@ -285,7 +277,7 @@ fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
     fill(&mut globals.timeout, "TIMEOUT", duration)?;
     fill(&mut globals.connect_timeout, "CONNECT_TIMEOUT", duration)?;
     fill(&mut globals.restarts, "RESTARTS", |value| {
-        args::restarts(&value.to_string_lossy())
+        parse_restarts(&value.to_string_lossy())
     })
 }
 
@@ -312,14 +304,6 @@ fn prefix_variable(value: &OsStr) -> Result<OsString, String> {
             "{error}, or, if other clients already use this prefix, pass it with --prefix, which keeps its bytes"
         )),
     }
-}
-
-/// A path without the quotes or line end of an environment file, unless the file's name does have them.
-fn path(value: &OsStr) -> Result<PathBuf, String> {
-    Ok(match value.to_str() {
-        Some(text) if !Path::new(text).exists() => config::unquote(text).into(),
-        _ => value.into(),
-    })
 }
 
 fn ends_in_line_break(text: &OsStr) -> bool {

@@ -4,6 +4,7 @@ use crate::error::Failure;
 use crate::hints::with_arguments;
 use crate::settings::With;
 use pyo3::prelude::*;
+use quorumlock::__private::settings::parse_restarts;
 use quorumlock::{Builder, Redlock, Restarts};
 use std::time::Duration;
 
@@ -23,13 +24,13 @@ impl Clearance {
         earlier: Option<&Self>,
     ) -> Result<(Self, Vec<[String; 3]>), Failure> {
         let (restarts, max_ttl, next_max_ttl) = settings;
+        let restarts = parse_restarts(&restarts).ok();
         let replies = replies.each_ref().map(Option::as_deref);
         let (clearance, records) = Redlock::builder()
-            .restarts(match &*restarts {
-                "strict" => Restarts::Strict,
-                "watchful" => Restarts::Watchful,
-                _ => Restarts::Guarded,
-            })
+            .with(
+                restarts.filter(|mode| *mode != Restarts::Off),
+                Builder::restarts,
+            )
             .with(max_ttl, Builder::max_ttl)
             .with(next_max_ttl, Builder::next_max_ttl)
             .clearance(replies, age, may_write, earlier.map(|it| &it.0))?;

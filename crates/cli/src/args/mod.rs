@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
+use quorumlock::__private::settings::parse_restarts;
 use quorumlock::Restarts;
 
 pub(crate) use self::kinds::{Periodic, Sharing};
@@ -80,7 +81,7 @@ pub(crate) struct Globals {
     /// maximum TTL or `masters admit`. watchful rechecks each master on every acquisition, which
     /// also detects a flush. off disables the checks, and is safe only if every write is fsynced and
     /// no master ever fails over or returns without its data. Use the same policy on all clients.
-    #[arg(long, global = true, value_name = "HOW", value_parser = restarts)]
+    #[arg(long, global = true, value_name = "HOW", value_parser = parse_restarts)]
     pub(crate) restarts: Option<Restarts>,
     /// Per-master reply timeout (default: TTL/10, between 50ms and 1s) [variable:
     /// QUORUMLOCK_TIMEOUT]
@@ -159,17 +160,6 @@ pub(crate) enum Action {
         /// bash, elvish, fish, powershell or zsh
         shell: clap_complete::Shell,
     },
-}
-
-/// Parses the value of --restarts.
-pub(crate) fn restarts(text: &str) -> Result<Restarts, String> {
-    match &*quorumlock::config::unquote(text).to_ascii_lowercase() {
-        "default" => Ok(Restarts::Guarded),
-        "strict" => Ok(Restarts::Strict),
-        "off" => Ok(Restarts::Off),
-        "watchful" => Ok(Restarts::Watchful),
-        _ => Err("expected default, strict, off or watchful".to_owned()),
-    }
 }
 
 #[derive(Args, Debug)]
