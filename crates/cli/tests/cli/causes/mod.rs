@@ -2,6 +2,7 @@
 
 mod agreement;
 mod doctor;
+mod remedies;
 mod restricted;
 mod unconfirmed;
 mod unknown;

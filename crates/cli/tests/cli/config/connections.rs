@@ -127,6 +127,11 @@ fn certificates_work_or_get_a_remedy() {
             .start()
             .unwrap()
     });
+
+    let doctor = "quorumlock doctor --json --tls-ca server.crt --timeout 20s";
+    let said = shell(&folder, &server.tls_url().unwrap(), doctor);
+    assert!(said.out.contains("Give a certificate that"), "{said:?}");
+
     for (master, options, status, message) in [
         (&server, "--tls-cert client.crt --tls-key client.key", 0, ""),
         (&server, "--tls-cert both.pem", 0, ""),
