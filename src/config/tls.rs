@@ -121,7 +121,15 @@ pub(crate) fn explain_tls_error(error: &str) -> Option<&'static str> {
          it again with subjectAltName=DNS:HOST or IP:ADDRESS"
     } else if has(&["KeyMismatch"]) {
         "the private key belongs to another certificate"
-    } else if has(&["alert: CertificateRequired"]) {
+    } else {
+        return explain_tls_alert(error);
+    })
+}
+
+/// The same for the alerts with which a server refuses the client's certificate, or its lack of one.
+pub(crate) fn explain_tls_alert(error: &str) -> Option<&'static str> {
+    let has = |names: &[&str]| names.iter().any(|name| error.contains(name));
+    Some(if has(&["alert: CertificateRequired"]) {
         "the server requires a client certificate; give one, as with `Tls::identity`"
     } else if has(&["alert: HandshakeFailure"]) {
         "the server refused the TLS handshake; under TLS 1.2 that usually means that it requires a \

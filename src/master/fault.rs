@@ -8,15 +8,15 @@
 //!   `_TLS_REFUSAL`. That matches the description of `Untrusted`, the errors of `config/tls.rs` and
 //!   `config/verifier.rs`, and "no TLS cipher" in `net/tls_probe.rs`. It also matches the ordinary
 //!   words "the certificate ", and must not match "may require a client certificate" in `net/open.rs`.
-//! - The command's `doctor/checks/identity.rs` chooses its advice by words of `explain_tls_error`,
-//!   `sentinel_login_hint`, `Group::new` and `net/system_roots.rs`. Its `own_limits.rs` does so
-//!   by those of `sys/limit.rs` and `engine/thread.rs`.
+//! - The command's `doctor/checks/own_limits.rs` looks for words of `sys/limit.rs` and `engine/thread.rs`.
 //!
-//! Within this crate, carry a new cause as a value, like `Fault::is_client_limit`.
+//! Carry a new cause as a value, like [`Reason`].
 
 use super::QuarantineCause;
 use super::net::secret::{one_line, without_secret};
-use crate::config::{INVALID_PEER, explain_tls_error, without_verifier_prefix};
+#[cfg(feature = "tls")]
+use super::net::system_roots::SkippedFiles;
+use crate::config::{INVALID_PEER, explain_tls_alert, explain_tls_error, without_verifier_prefix};
 use crate::quorum::{ErrorClass, Vote};
 use crate::sys::limit;
 use std::error::Error;
@@ -193,10 +193,33 @@ impl FaultKind {
     }
 }
 
+/// The cause of a [`Fault`], where it needs another remedy than the others of its kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The server accepts no other hosts until it has a password.
+    ProtectedMode,
+    /// The server requires a client certificate, or has rejected it.
+    ClientCertificate,
+    /// A Sentinel has rejected the login.
+    SentinelLogin,
+    /// The prefix for a Cluster has no hash tag.
+    NoHashTag,
+    /// A file of the system's authorities is unreadable or invalid.
+    SystemAuthorities,
+}
+
+impl Reason {
+    /// The reason of `fault`, if it has one.
+    pub fn of(fault: &Fault) -> Option<Self> {
+        fault.reason
+    }
+}
+
 /// One master's failure, with the underlying error.
 #[derive(Clone)]
 pub struct Fault {
     kind: FaultKind,
+    reason: Option<Reason>,
     cause: Option<QuarantineCause>,
     /// It is not admitted only because the client is still reading the markers.
     is_pending: bool,
@@ -213,6 +236,7 @@ impl Fault {
     pub(crate) fn new(kind: FaultKind) -> Self {
         Self {
             kind,
+            reason: None,
             cause: None,
             is_pending: false,
             is_client_limit: false,
@@ -254,10 +278,20 @@ impl Fault {
         // An error has one line per master.
         let detail = one_line(&detail.unwrap_or_else(|| error.to_string()));
 
+        let reason = match kind {
+            FaultKind::Auth if error.code() == Some("DENIED") => Some(Reason::ProtectedMode),
+            FaultKind::Auth => explain_tls_alert(&detail).map(|_| Reason::ClientCertificate),
+            #[cfg(feature = "tls")]
+            FaultKind::Unreachable => io_error_of(&error)
+                .and_then(|error| error.get_ref()?.downcast_ref::<SkippedFiles>())
+                .map(|_| Reason::SystemAuthorities),
+            _ => None,
+        };
+
         let detail = match kind {
             FaultKind::WrongPlace => format!("{}: {detail}", explain_wrong_place(&detail)),
             // Its first sentence is followed by a page of advice.
-            FaultKind::Auth if error.code() == Some("DENIED") => format!(
+            _ if reason == Some(Reason::ProtectedMode) => format!(
                 "{}; set a password on the server, and put it in the URL",
                 detail.split(". ").next().unwrap_or_default()
             ),
@@ -269,11 +303,18 @@ impl Fault {
 
         let limit = io_error_of(&error).and_then(limit::reached);
         let fault = Self {
+            reason,
             detail: Some(Arc::from(detail)),
             source: Some(Arc::new(error)),
             ..Self::new(kind)
         };
         fault.at_client_limit(limit)
+    }
+
+    /// Sets the reason, unless the server's answer has given one.
+    pub(crate) fn because(mut self, reason: Reason) -> Self {
+        self.reason.get_or_insert(reason);
+        self
     }
 
     /// Names the `limit` that the client has [reached](limit::reached), if any.

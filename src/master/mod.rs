@@ -22,7 +22,7 @@ pub(crate) use commands::period::{period_record, was_recorded};
 pub(crate) use commands::primitive::{DeleteCommand, NotifyMode, Primitive, primitive_for};
 pub(crate) use commands::read_lock::Listed;
 pub(crate) use commands::scripts::Script;
-pub use fault::{Fault, FaultKind};
+pub use fault::{Fault, FaultKind, Reason};
 pub(crate) use group::{Confirmation, Group, Survey, links};
 pub(crate) use keys::{Key, Keys};
 pub(crate) use layout::*;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quorumlock::__private::Reason;
 use quorumlock::config::{Credentials, MasterList, Topology};
 use quorumlock::quorum::RESERVED_PREFIX;
 use quorumlock::redis::aio::ConnectionLike;
@@ -34,7 +35,15 @@ pub(crate) struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct QueryError {
     pub(crate) kind: FaultKind,
+    pub(crate) reason: Option<Reason>,
     pub(crate) text: String,
+}
+
+impl QueryError {
+    pub(crate) fn new(kind: FaultKind, text: impl Into<String>) -> Self {
+        let (reason, text) = (None, text.into());
+        Self { kind, reason, text }
+    }
 }
 
 pub(crate) type QueryResult<T> = Result<T, QueryError>;
@@ -356,22 +365,17 @@ fn query_error(fault: &Fault, secret: &str) -> QueryError {
     }
     QueryError {
         kind: fault.kind(),
+        reason: Reason::of(fault),
         text,
     }
 }
 
 pub(crate) fn unreadable() -> QueryError {
-    QueryError {
-        kind: FaultKind::Protocol,
-        text: "invalid reply".to_owned(),
-    }
+    QueryError::new(FaultKind::Protocol, "invalid reply")
 }
 
 pub(crate) fn timeout_error() -> QueryError {
-    QueryError {
-        kind: FaultKind::Timeout,
-        text: "timed out".to_owned(),
-    }
+    QueryError::new(FaultKind::Timeout, "timed out")
 }
 
 #[cfg(test)]

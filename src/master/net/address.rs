@@ -4,7 +4,7 @@ use crate::config::features::supports_insecure_tls;
 use crate::config::group::GroupConfig;
 use crate::config::url::{self, NO_TLS};
 use crate::config::{Credentials, Tls, Topology};
-use crate::master::{Endpoint, Fault, FaultKind, Group};
+use crate::master::{Endpoint, Fault, FaultKind, Group, Reason};
 use redis::aio::ConnectionLike;
 use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion};
 use std::fmt;
@@ -192,7 +192,9 @@ impl MasterAddress {
         if let Some(credentials) = credentials {
             endpoint = endpoint.with_credentials(credentials);
         }
-        let group = self.to_group().map_err(|reason| unusable(&reason))?;
+        let group = self
+            .to_group()
+            .map_err(|text| unusable(&text).because(Reason::NoHashTag))?;
         Box::pin(group.locate(&endpoint, timeout)).await
     }
 

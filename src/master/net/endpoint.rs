@@ -9,6 +9,7 @@ use super::transport::{Connection, Resolver};
 use crate::config::credentials::{CredentialsCache, Provider};
 use crate::config::group::Node;
 use crate::config::{Credentials, url};
+use crate::master::Reason;
 #[cfg(feature = "testing")]
 use crate::master::memory;
 #[cfg(feature = "testing")]
@@ -348,9 +349,9 @@ impl Endpoint {
             let sentinel = self.with_credentials(&credentials).as_sentinel(login);
             let fault = match sentinel.log_in(timeout, &handshake).await {
                 Err(fault) if fault.kind() == FaultKind::Untrusted => fault,
-                Err(fault) if fault.kind() == FaultKind::Auth => {
-                    fault.explained(sentinel_login_hint(sentinel.password()))
-                }
+                Err(fault) if fault.kind() == FaultKind::Auth => fault
+                    .explained(sentinel_login_hint(sentinel.password()))
+                    .because(Reason::SentinelLogin),
                 outcome => return outcome,
             };
 

@@ -7,7 +7,7 @@ pub(super) mod open;
 pub(super) mod secret;
 pub(super) mod subscriber;
 #[cfg(feature = "tls")]
-mod system_roots;
+pub(super) mod system_roots;
 #[cfg(feature = "tls")]
 mod tls;
 #[cfg(feature = "tls")]

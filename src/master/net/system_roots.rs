@@ -21,7 +21,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use std::{env, fs, io};
+use std::{env, fmt, fs, io};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -150,14 +150,26 @@ impl Authorities {
 
         let cause = cause.to_string();
         let cause = explain_tls_error(&error.to_string()).unwrap_or(&cause);
-        Some(io::Error::other(match self.is_complete {
-            true => format!("{INVALID_PEER}: {cause}; {skipped}"),
+        Some(match self.is_complete {
+            true => io::Error::other(format!("{INVALID_PEER}: {cause}; {skipped}")),
             // This text must avoid rustls's words, by which `Fault` would see an untrusted server or a
             // failed login. Either would end every wait, and could change the fallback of Python's `compat`.
-            false => format!("{skipped}; {cause}"),
-        }))
+            false => io::Error::other(SkippedFiles(format!("{skipped}; {cause}"))),
+        })
     }
 }
+
+/// The error of a handshake that may have failed only because the store is incomplete.
+#[derive(Debug)]
+pub(crate) struct SkippedFiles(String);
+
+impl fmt::Display for SkippedFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for SkippedFiles {}
 
 /// A finished read.
 struct Snapshot {

@@ -271,8 +271,7 @@ async fn chained(
         let info = Info::read(&text(&reply).unwrap_or_default());
         if !info.is_replica() {
             let text = "no replica answers at that address".to_owned();
-            let kind = FaultKind::WrongPlace;
-            return Err(QueryError { kind, text });
+            return Err(QueryError::new(FaultKind::WrongPlace, text));
         }
         info.replicas().ok_or_else(unreadable)
     };

@@ -106,8 +106,7 @@ async fn read_sentinel(entry: &Entry, timeout: Duration) -> QueryResult<PeerRead
     let (host, port) = match conn.query(&question(b"get-master-addr-by-name")).await? {
         Value::Nil => {
             let text = format!("it monitors no group named '{name}'");
-            let kind = FaultKind::WrongPlace;
-            return Err(QueryError { kind, text });
+            return Err(QueryError::new(FaultKind::WrongPlace, text));
         }
         reply => node(&reply).ok_or_else(unreadable)?,
     };

@@ -60,10 +60,7 @@ impl Deployment {
     pub(super) fn without(&self, is_skipped: impl Fn(&Master) -> bool) -> Self {
         let mut same = self.clone();
         for master in same.masters.iter_mut().filter(|master| is_skipped(master)) {
-            master.server = Err(QueryError {
-                kind: FaultKind::WrongPlace,
-                text: "skipped".to_owned(),
-            });
+            master.server = Err(QueryError::new(FaultKind::WrongPlace, "skipped"));
         }
         same
     }

@@ -1,5 +1,6 @@
 //! Checks reachability, duplicate entries, server roles and versions.
 
+use quorumlock::__private::Reason;
 use quorumlock::FaultKind;
 use quorumlock::config::Topology;
 
@@ -32,19 +33,19 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
         let who = named(deployment, &[index]);
         let what = format!("No votes from {who}: {}.", error.text);
         let fix = match error.kind {
-            FaultKind::Auth if error.text.contains("protected mode") => {
+            _ if error.reason == Some(Reason::ProtectedMode) => {
                 "Set a password on the server, and put it in the URL: redis://USER:PASSWORD@HOST:PORT."
             }
-            FaultKind::Auth if error.text.contains("client certificate") => {
+            _ if error.reason == Some(Reason::ClientCertificate) => {
                 "Give a certificate that the server accepts, with --tls-cert and --tls-key."
             }
-            FaultKind::Auth if error.text.contains("sentinel_password") => {
+            _ if error.reason == Some(Reason::SentinelLogin) => {
                 "Put the Sentinels' credentials in the URL: &sentinel_username=USER&sentinel_password=PASSWORD."
             }
-            FaultKind::WrongPlace if error.text.contains("hash tag") => {
+            _ if error.reason == Some(Reason::NoHashTag) => {
                 "Give every client the same prefix with a hash tag: --prefix '{locks}:'."
             }
-            FaultKind::Unreachable if error.text.contains("the system's authorities") => {
+            _ if error.reason == Some(Reason::SystemAuthorities) => {
                 "Repair that file, or trust the certificate's authority with --tls-ca."
             }
             FaultKind::NoPrimary => {

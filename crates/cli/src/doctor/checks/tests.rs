@@ -302,10 +302,7 @@ fn old_versions_sentinels_and_replicas_are_dangers() {
 #[test]
 fn without_info_a_duplicate_is_detected_by_scratch_keys() {
     let mut deployment = healthy(3);
-    let forbidden = QueryError {
-        kind: FaultKind::NoPermission,
-        text: "NOPERM".to_owned(),
-    };
+    let forbidden = QueryError::new(FaultKind::NoPermission, "NOPERM");
     for index in [0, 2] {
         server(&mut deployment, index).info = Err(forbidden.clone());
     }
@@ -323,8 +320,7 @@ fn no_check_passes_on_readings_from_only_some_masters() {
     let mut deployment = healthy(3);
     let silent = server(&mut deployment, 1);
     let text = "NOPERM".to_owned();
-    let kind = FaultKind::NoPermission;
-    silent.info = Err(QueryError { kind, text });
+    silent.info = Err(QueryError::new(FaultKind::NoPermission, text));
     silent.diagnosis.membership = Membership::Unwatched;
     silent.clock = Err(silent.info.clone().unwrap_err());
     let findings = run_all(&deployment);
@@ -447,10 +443,7 @@ fn a_master_monitored_by_a_sentinel_gets_a_warning() {
 fn the_level_of_a_missing_permission_depends_on_its_purpose() {
     let lacks = |purpose: Purpose| {
         move |d: &mut Deployment| {
-            let answer = Err(QueryError {
-                kind: FaultKind::NoPermission,
-                text: "NOPERM".to_owned(),
-            });
+            let answer = Err(QueryError::new(FaultKind::NoPermission, "NOPERM"));
             server(d, 1).permissions = vec![Permission {
                 command: "SET",
                 purpose,
@@ -606,10 +599,7 @@ fn the_longest_write_is_attributed_even_if_it_timed_out() {
         (write.master, write.has_failed)
     };
     let mut deployment = healthy(5);
-    deployment.masters[0].server = Err(QueryError {
-        kind: FaultKind::Unreachable,
-        text: String::new(),
-    });
+    deployment.masters[0].server = Err(QueryError::new(FaultKind::Unreachable, ""));
     server(&mut deployment, 2).latencies[7] = Duration::from_millis(200);
     // A prompt refusal is not slow.
     server(&mut deployment, 3).failed_write = Some(Duration::from_millis(1));
