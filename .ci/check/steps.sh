@@ -112,11 +112,11 @@ step_minimal_features() {
   cargo clippy -p quorumlock --no-default-features -- -D warnings
 }
 
-# Any warning is an error, but for these: tests, benchmarks and an example are left out on purpose, there is no
+# Any warning is an error, but for these: tests and an example are left out on purpose, there is no
 # public URL, and a package on its own lacks the other members and their TOML parser, which the profiles name.
 package() {
-  cargo package --workspace --exclude quorumlock-python --exclude quorumlock-playground --allow-dirty "$@" 2>&1 | tee "$state/packages"
-  ! grep '^warning' "$state/packages" | grep -vE '^warning: (ignoring (test|benchmark|example .payment.) |manifest has no documentation, homepage|profile package spec .(quorumlock-|toml_))'
+  cargo package --workspace --exclude quorumlock-bench --exclude quorumlock-python --exclude quorumlock-playground --allow-dirty "$@" 2>&1 | tee "$state/packages"
+  ! grep '^warning' "$state/packages" | grep -vE '^warning: (ignoring (test|example .payment.) |manifest has no documentation, homepage|profile package spec .(quorumlock-|toml_))'
 }
 step_packages() { package --no-verify; }
 
@@ -253,7 +253,7 @@ step_client_search() {
   QUORUMLOCK_SEEDS=$first..$((first + 20000)) cargo_test "${histories[@]}" random_histories -- --nocapture
 }
 
-step_benchmarks() { cargo bench --no-fail-fast -p quorumlock --features postgres --bench '*' -- --check; }
+step_benchmarks() { cargo bench --no-fail-fast -p quorumlock-bench -- --check; }
 
 # A workspace of its own, so that the libraries it measures stay out of our lock file.
 comparison=(--manifest-path benches/comparison/Cargo.toml)

@@ -3,11 +3,9 @@
 //! A program of its own, because counting would slow down the client that allocates more.
 
 mod clients;
-#[expect(dead_code, reason = "there is only an upper bound here")]
-#[path = "../support/report.rs"]
-mod report;
 
 use clients::{Client, NAMES};
+use quorumlock_bench::Report;
 use quorumlock_masters::Fleet;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use std::alloc::System;
@@ -36,7 +34,7 @@ async fn main() -> ExitCode {
             println!("{name:<10} {tasks:>3} tasks: {count:>5.1} allocations per cycle");
         }
     }
-    let mut report = report::Report::new();
+    let mut report = Report::default();
     let ratio = counts[0] / counts[1];
     report.at_most("allocations, 512 tasks, ratio to rslock", ratio, 0.15);
     report.finish()

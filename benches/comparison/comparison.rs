@@ -5,15 +5,9 @@
 //! `512` select the numbers of tasks.
 
 mod clients;
-#[path = "../support/cpu.rs"]
-mod cpu;
-#[path = "../support/numbers.rs"]
-mod numbers;
-#[path = "../support/report.rs"]
-mod report;
 
 use clients::{Client, NAMES};
-use numbers::{median, percentile};
+use quorumlock_bench::{Report, cpu_micros, cpu_micros_of, median, percentile};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::process::ExitCode;
 
@@ -21,8 +15,8 @@ const PAIRS: usize = 7;
 
 /// Microseconds of processor time of this process, and of all servers together.
 fn cpu_micros(fleet: &Fleet) -> [u64; 2] {
-    let servers = fleet.iter().map(|server| cpu::cpu_micros_of(server.pid()));
-    [cpu::cpu_micros(), servers.sum()]
+    let servers = fleet.iter().map(|server| cpu_micros_of(server.pid()));
+    [cpu_micros(), servers.sum()]
 }
 
 /// Returns acquire p50 in µs, cycles per second, and the client's and the servers' µs of CPU per cycle.
@@ -64,7 +58,7 @@ async fn main() -> ExitCode {
     let clients = Client::both(&fleet).await;
     let selected = Vec::from_iter(std::env::args().filter_map(|arg| arg.parse::<usize>().ok()));
     let wanted = |tasks| selected.is_empty() || selected.contains(&tasks);
-    let mut report = report::Report::new();
+    let mut report = Report::default();
     if wanted(1) {
         let [p50, ..] = compare(&fleet, &clients, 1).await;
         report.at_most("acquire p50, one task, ratio to rslock", p50, 1.6);

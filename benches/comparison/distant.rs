@@ -4,17 +4,12 @@
 //! exits with 1 if a limit is missed.
 
 mod delay;
-#[path = "../support/numbers.rs"]
-mod numbers;
-#[path = "../support/report.rs"]
-mod report;
 
 use delay::at_distance;
-use numbers::{median, percentile};
 use quorumlock::Redlock;
 use quorumlock::postgres::Locks;
+use quorumlock_bench::{Report, median, percentile};
 use quorumlock_masters::{Fleet, Group, Postgres, Server, Stopwatch};
-use report::Report;
 use rslock::LockManager;
 use sqlx::postgres::{PgAdvisoryLock, PgPool};
 use std::process::ExitCode;
@@ -124,7 +119,7 @@ async fn first_locks(report: &mut Report) {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let mut report = Report::new();
+    let mut report = Report::default();
     let ratio = against_rslock().await;
     report.at_least("cycles/s at 1 ms, one task, ratio to rslock", ratio, 0.85);
     let ratio = against_sqlx().await;

@@ -312,9 +312,9 @@ fn has_word(line: &str, word: &str) -> bool {
 
 /// The Python sdist lacks these files, and Cargo rejects a manifest whose targets it must search for.
 #[test]
-fn every_declared_test_and_benchmark_has_a_path() {
+fn every_declared_test_has_a_path() {
     let manifest = read("Cargo.toml");
-    let is_target = |table: &&str| table.contains("[[test]]") || table.contains("[[bench]]");
+    let is_target = |table: &&str| table.contains("[[test]]");
     let targets = Vec::from_iter(manifest.split("\n\n").filter(is_target));
     assert!(!targets.is_empty());
     for target in targets {

@@ -6,18 +6,13 @@
 //! `--check` exits with 1 if a limit is missed. Arguments such as `plain-3` or `rslock` select tables.
 
 mod load;
-#[path = "../../support/numbers.rs"]
-#[expect(dead_code, reason = "only percentiles are needed")]
-mod numbers;
 mod path;
-#[path = "../../support/report.rs"]
-mod report;
 
 use load::{Client, Kind, MEASURED};
 use path::{Direction, Path};
 use quorumlock::quorum::probe_master;
+use quorumlock_bench::{Report, percentile};
 use quorumlock_masters::{Fleet, Server};
-use report::Report;
 use std::convert::Infallible;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -89,7 +84,7 @@ struct Figures {
 fn p99(times: &mut [Duration]) -> f64 {
     match times {
         [] => f64::NAN,
-        _ => numbers::percentile(times, 99) / 1e3,
+        _ => percentile(times, 99) / 1e3,
     }
 }
 
@@ -174,7 +169,7 @@ fn main() -> ExitCode {
             .skip(1)
             .filter(|word| !word.starts_with('-')),
     );
-    let mut report = Report::new();
+    let mut report = Report::default();
     for kind in [Kind::Plain, Kind::Fenced, Kind::Tries, Kind::Rslock] {
         for masters in [3, 5] {
             let title = format!("{kind:?}-{masters}").to_lowercase();

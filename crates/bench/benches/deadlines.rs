@@ -7,17 +7,9 @@
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]
 
-#[path = "support/numbers.rs"]
-#[expect(dead_code, reason = "only medians are needed")]
-mod numbers;
-#[path = "support/report.rs"]
-#[expect(dead_code, reason = "a deadline is an upper bound")]
-mod report;
-
-use numbers::median;
 use quorumlock::{any, postgres};
+use quorumlock_bench::{Report, median};
 use quorumlock_masters::{ClientProcess, Fleet, Postgres, Stopwatch, pause, say};
-use report::Report;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -114,7 +106,7 @@ fn main() -> ExitCode {
 
     let fleet = Fleet::start(3);
     let server = Postgres::start();
-    let mut report = Report::new();
+    let mut report = Report::default();
 
     println!("a loss after a pause, relative to {RESUME_LIMIT:?}");
     let masters = fleet.urls().join(",");

@@ -4,11 +4,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 
-#[path = "support/report.rs"]
-#[expect(clippy::print_stdout, reason = "prints its results")]
-mod report;
-
 use quorumlock::Redlock;
+use quorumlock_bench::Report;
 use quorumlock_masters::{Server, eventually};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -48,7 +45,7 @@ async fn main() -> ExitCode {
     let used = memory
         .lines()
         .find_map(|line| line.strip_prefix("used_memory:"));
-    let mut report = report::Report::new();
+    let mut report = Report::default();
     report.at_least("names fenced", fenced.into(), NAMES.into());
     report.at_most(
         "used_memory of the server, MB",

@@ -8,18 +8,9 @@
 #![expect(clippy::print_stdout, reason = "prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 
-#[path = "support/numbers.rs"]
-mod numbers;
-#[path = "support/report.rs"]
-mod report;
-#[path = "support/resident.rs"]
-mod resident;
-
-use numbers::{median, percentile};
 use quorumlock::{Redlock, Restarts};
+use quorumlock_bench::{Report, median, percentile, resident_bytes};
 use quorumlock_masters::{Fleet, Server, Stopwatch, eventually};
-use report::Report;
-use resident::resident_bytes;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -331,7 +322,7 @@ fn main() -> ExitCode {
         .enable_all()
         .build()
         .unwrap();
-    let mut report = Report::new();
+    let mut report = Report::default();
     for fault in [Fault::Stopped, Fault::Dead] {
         runtime.block_on(one_of_three(fault, &mut report));
     }

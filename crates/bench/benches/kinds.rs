@@ -7,19 +7,9 @@
 #![expect(clippy::print_stdout, reason = "prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 
-#[path = "support/cpu.rs"]
-mod cpu;
-#[path = "support/numbers.rs"]
-#[expect(dead_code, reason = "no percentile is reported")]
-mod numbers;
-#[path = "support/report.rs"]
-mod report;
-
-use cpu::{cpu_micros, cpu_micros_of};
-use numbers::median;
 use quorumlock::{Lock, Redlock};
+use quorumlock_bench::{Report, cpu_micros, cpu_micros_of, median};
 use quorumlock_masters::{Fleet, Stopwatch};
-use report::Report;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -173,7 +163,7 @@ async fn contended(
 async fn main() -> ExitCode {
     let parts = Vec::from_iter(std::env::args().skip(1).filter(|arg| !arg.starts_with('-')));
     let is_selected = |name| parts.is_empty() || parts.iter().any(|part| part == name);
-    let (fleet, mut report) = (Fleet::start(MASTERS), Report::new());
+    let (fleet, mut report) = (Fleet::start(MASTERS), Report::default());
     let mut handles = Vec::new();
     for _ in 0..10 {
         handles.push(Redlock::connect(fleet.urls()).await.unwrap());

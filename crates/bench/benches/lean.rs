@@ -8,15 +8,9 @@
 #![expect(clippy::print_stdout, reason = "prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 
-#[path = "support/report.rs"]
-mod report;
-#[path = "support/resident.rs"]
-mod resident;
-
 use quorumlock::Redlock;
+use quorumlock_bench::{Report, resident_bytes};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
-use report::Report;
-use resident::resident_bytes;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -150,7 +144,7 @@ fn main() -> ExitCode {
         .enable_all()
         .build()
         .unwrap();
-    let mut report = Report::new();
+    let mut report = Report::default();
     runtime.block_on(back_to_back(&mut report));
     runtime.block_on(many(&mut report));
     report.finish()

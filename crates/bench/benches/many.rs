@@ -10,15 +10,9 @@
 #![expect(clippy::print_stdout, reason = "prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 
-#[path = "support/report.rs"]
-mod report;
-#[path = "support/resident.rs"]
-mod resident;
-
 use quorumlock::{Guard, Redlock};
+use quorumlock_bench::{Report, resident_bytes};
 use quorumlock_masters::{Fleet, Server, Stopwatch, eventually, pause};
-use report::Report;
-use resident::resident_bytes;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -265,7 +259,7 @@ fn main() -> ExitCode {
         .unwrap();
     let quick = std::env::args().any(|arg| arg == "--quick");
     let span = if quick { TTL / 3 } else { TTL * 6 };
-    let mut report = Report::new();
+    let mut report = Report::default();
     let freed = std::env::args().skip_while(|arg| arg != "--freed").nth(1);
     if let Some(count) = freed {
         runtime.block_on(free_together(count.parse().unwrap(), &mut report));

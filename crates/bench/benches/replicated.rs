@@ -5,21 +5,15 @@
 //! are interleaved. `--check` exits with 1 if a limit is missed.
 //!
 //! `QUORUMLOCK_BASELINE` names this benchmark as built against another version, to compare with.
-//! For a client that lists no replication links, build this file in a checkout of 0.1.2, and raise
-//! `ulimit -n` to 20000.
+//! For a client that lists no replication links, point this crate's dependency `quorumlock` at a
+//! checkout of 0.1.2, and raise `ulimit -n` to 20000.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]
 
-#[path = "support/numbers.rs"]
-mod numbers;
-#[path = "support/report.rs"]
-mod report;
-
-use numbers::{median, percentile};
 use quorumlock::Redlock;
+use quorumlock_bench::{Report, median, percentile};
 use quorumlock_masters::{Group, Relay, Rule, Server, Stopwatch, Wire, eventually};
-use report::Report;
 use std::ffi::OsStr;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -154,7 +148,7 @@ async fn main() -> ExitCode {
     let (server, near, distant) = (Server::start(), Group::start(2), Group::start(2));
     let _relays = move_replicas_away(&distant);
     let single = Redlock::connect([server.url()]).await.unwrap();
-    let mut report = Report::new();
+    let mut report = Report::default();
 
     let mut confirmed = Vec::new();
     for (name, group) in [("on loopback", &near), ("5 ms away", &distant)] {

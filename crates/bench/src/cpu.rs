@@ -1,12 +1,12 @@
 //! Processor time.
 
 /// Microseconds of processor time of this process, user and system.
-pub(crate) fn cpu_micros() -> u64 {
+pub fn cpu_micros() -> u64 {
     cpu_micros_of(std::process::id())
 }
 
 /// The same for any process.
-pub(crate) fn cpu_micros_of(pid: u32) -> u64 {
+pub fn cpu_micros_of(pid: u32) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let fields: Vec<&str> = stat
         .rsplit(')')

@@ -6,22 +6,19 @@
 use std::process::ExitCode;
 
 /// The results of one benchmark, printed as they are measured.
-pub(crate) struct Report {
+#[derive(Debug, Default)]
+pub struct Report {
     missed: Vec<String>,
 }
 
 impl Report {
-    pub(crate) fn new() -> Self {
-        Self { missed: Vec::new() }
-    }
-
     /// Reports a value with an upper bound.
-    pub(crate) fn at_most(&mut self, what: &str, value: f64, bound: f64) {
+    pub fn at_most(&mut self, what: &str, value: f64, bound: f64) {
         self.line(what, value, "<=", bound, value <= bound);
     }
 
     /// Reports a value with a lower bound.
-    pub(crate) fn at_least(&mut self, what: &str, value: f64, bound: f64) {
+    pub fn at_least(&mut self, what: &str, value: f64, bound: f64) {
         self.line(what, value, ">=", bound, value >= bound);
     }
 
@@ -35,7 +32,7 @@ impl Report {
     }
 
     /// Fails only if `--check` was given and a limit was missed.
-    pub(crate) fn finish(self) -> ExitCode {
+    pub fn finish(self) -> ExitCode {
         for missed in &self.missed {
             println!("limit missed: {missed}");
         }

@@ -1,7 +1,7 @@
 //! The resident memory of this process.
 
 /// `VmRSS` from `/proc/self/status`.
-pub(crate) fn resident_bytes() -> f64 {
+pub fn resident_bytes() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:"));
     let kibibytes = line.and_then(|line| line.split_whitespace().nth(1));

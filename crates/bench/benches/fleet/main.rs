@@ -9,15 +9,11 @@
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]
 
-#[path = "support/report.rs"]
-#[expect(dead_code, reason = "every limit is an upper one")]
-mod report;
-#[path = "support/usage.rs"]
 mod usage;
 
 use quorumlock::{Lock, Redlock};
+use quorumlock_bench::Report;
 use quorumlock_masters::{Fleet, Group, Server, Stopwatch};
-use report::Report;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -271,7 +267,7 @@ async fn main() -> ExitCode {
     let settings = Server::builder()
         .persistent()
         .args(["--auto-aof-rewrite-percentage", "0"]);
-    let mut report = Report::new();
+    let mut report = Report::default();
 
     if wanted("masters") {
         println!("Three masters");

@@ -8,18 +8,12 @@
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]
 
-#[path = "support/bursts.rs"]
 mod bursts;
-#[path = "support/numbers.rs"]
-mod numbers;
-#[path = "support/report.rs"]
-mod report;
 
-use numbers::{median, percentile};
 use quorumlock::postgres::Locks;
 use quorumlock::postgres::tokio_postgres::{self, Client, NoTls, Statement};
+use quorumlock_bench::{Report, median, percentile};
 use quorumlock_masters::{Postgres, Relay, Rule, Stopwatch};
-use report::Report;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::{Arc, Mutex};
@@ -225,7 +219,7 @@ fn sqlx_bursts(url: &str) -> f64 {
     let output = Command::new(env!("CARGO"))
         .args(options.split(' '))
         .arg(url)
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
         .stderr(Stdio::inherit())
         .output()
         .unwrap();
@@ -273,7 +267,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
 
-    let mut report = Report::new();
+    let mut report = Report::default();
     compare_bursts(&mut report);
     if arguments.iter().any(|argument| argument == "bursts") {
         return report.finish();

@@ -13,21 +13,13 @@
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 #![expect(clippy::disallowed_methods, reason = "the hold models blocking work")]
 
-#[path = "support/masters.rs"]
 mod masters;
-#[path = "support/numbers.rs"]
-mod numbers;
-#[path = "support/raw.rs"]
 mod raw;
-#[path = "support/report.rs"]
-mod report;
-#[path = "support/workers.rs"]
 mod workers;
 
-use numbers::{median, percentile};
 use quorumlock::{Guard, Redlock};
+use quorumlock_bench::{Report, median, percentile};
 use quorumlock_masters::{Fleet, Network, Rule, Server, Stopwatch};
-use report::Report;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -80,7 +72,7 @@ fn main() -> ExitCode {
         "load",
     ];
     let all = !parts.iter().any(|part| has(part));
-    let mut report = Report::new();
+    let mut report = Report::default();
     if all || has("hand-over") {
         hand_over(&times, &mut report);
     }

@@ -1,6 +1,6 @@
-//! sqlx's side of the bursts in `benches/postgres.rs`. Prints the median wait in milliseconds.
+//! sqlx's side of the bursts in `crates/bench/benches/postgres/main.rs`. Prints the median wait in milliseconds.
 
-#[path = "../../../../benches/support/bursts.rs"]
+#[path = "../../../../crates/bench/benches/postgres/bursts.rs"]
 mod bursts;
 
 use sqlx::postgres::{PgAdvisoryLock, PgPoolOptions};
