@@ -198,6 +198,7 @@ async fn hand_over(server: &Postgres, url: &str) -> [f64; 2] {
 }
 
 /// The median wait in a burst, in milliseconds.
+#[expect(clippy::async_yields_async, reason = "the inner future releases")]
 async fn our_bursts(builder: quorumlock::postgres::Builder) -> f64 {
     let locks = builder.connect().await.unwrap();
     let acquire = |name| {
