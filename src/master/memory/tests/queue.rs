@@ -3,9 +3,9 @@
 //!
 //! The lease outlasts each test. An entry expires only when a test overwrites its time.
 
-use super::super::{Memory, answer};
 use super::{Draw, ask_server, reply_of, words};
 use crate::master::commands::queue::{self, Change};
+use crate::master::memory::{Memory, answer};
 use crate::quorum::Moment;
 use quorumlock_masters::{Flavour, Reply, Server, Wire};
 use std::time::Duration;
