@@ -7,6 +7,4 @@
 pub use crate::lock::settings;
 pub use crate::master::{Reason, layout};
 #[cfg(feature = "postgres")]
-pub use crate::postgres::front_ends::{
-    connect_within, count_failed_acquisition, keep_samples_in, reread_masters_file, show_resource,
-};
+pub use crate::postgres::front_ends::*;
