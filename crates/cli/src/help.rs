@@ -232,9 +232,9 @@ unknown; left_ms is the time until the master may vote. Masters are counted from
 1 in text and from 0 in JSON. fence is the last fencing token, if the resource
 has one. holder is {host, pid, since_ms, label}, or null without a record;
 since_ms is Unix time on its clock. A master may also have unconfirmed {token,
-ttl_ms}, and holder, which says whose key it has whatever the verdict. Beside
-resources, not_voting lists any masters that cannot vote: [{index, address,
-detail}].
+ttl_ms}. If the verdict is unknown, a master's own holder says whose key it has.
+Beside resources, not_voting lists any masters that cannot vote: [{index,
+address, detail}].
 
 A named resource also shows the permits that are taken, waiting writers, the
 processes in its queue, and the last period that --once-per recorded. With

@@ -128,7 +128,9 @@ fn master(master: &MasterStatus, snapshot: &Snapshot) -> Value {
     if let Some(fence) = master.fence() {
         json.insert("fence".to_owned(), json!(fence.number()));
     }
-    if let Some(holder) = master.holder() {
+    if let Some(holder) = master.holder()
+        && snapshot.status.verdict() == Verdict::Unknown
+    {
         json.insert("holder".to_owned(), crate::holder::to_json(holder));
     }
     Value::Object(json)
