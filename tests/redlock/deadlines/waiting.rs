@@ -166,7 +166,7 @@ fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
             .map(|client| tokio::spawn(client.lock("a").acquire()))
             .collect();
         tokio::time::sleep(Duration::from_secs(6)).await;
-        // A renewal is an EVAL that runs TIME, GET and SET.
+        // A renewal is an EVAL that runs TIME, GET, SETRANGE and PEXPIRE.
         let renewals = |server| calls(server, "time");
         let watch = Stopwatch::start();
         let before: Vec<_> = prompt
@@ -181,7 +181,7 @@ fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
                 "{renewed} renewals"
             );
             assert!(
-                commands < 50 * SECONDS + 4 * renewed,
+                commands < 50 * SECONDS + 5 * renewed,
                 "{commands} with {renewed} renewals in {SECONDS} s"
             );
             assert!(commands > 2 * SECONDS, "nobody waits: {commands}");
