@@ -7,7 +7,7 @@
 mod clients;
 
 use clients::{Client, NAMES};
-use quorumlock_bench::{Report, cpu_micros, cpu_micros_of, median, percentile};
+use quorumlock_bench::{Report, cpu_micros_of, median, percentile};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::process::ExitCode;
 
@@ -16,7 +16,7 @@ const PAIRS: usize = 7;
 /// Microseconds of processor time of this process, and of all servers together.
 fn cpu_micros(fleet: &Fleet) -> [u64; 2] {
     let servers = fleet.iter().map(|server| cpu_micros_of(server.pid()));
-    [cpu_micros(), servers.sum()]
+    [quorumlock_bench::cpu_micros(), servers.sum()]
 }
 
 /// Returns acquire p50 in µs, cycles per second, and the client's and the servers' µs of CPU per cycle.
