@@ -7,6 +7,8 @@ use quorumlock_masters::{PgBouncer, Postgres, Rule};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
@@ -260,14 +262,19 @@ async fn tls_counts_against_neither_the_connect_timeout_nor_a_wait() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_silent_server_is_not_tried_again_in_plaintext() {
+async fn a_server_that_was_silent_at_first_is_reached_over_tls() {
     let server = tls_server();
     let (relay, url) = relay_to(&server);
     relay.answers(Rule::Hold);
 
-    let builder = Locks::builder(url).connect_timeout(secs(1));
-    completes(builder.connect()).await.unwrap();
-    assert!(relay.connections().total <= 1);
+    let builder = Locks::builder(url).connect_timeout(secs(2));
+    let locks = completes(builder.connect()).await.unwrap();
+    // One for TLS, and one in plaintext beside it. Neither is tried again.
+    assert!(relay.connections().total <= 2);
+
+    relay.answers(Rule::Pass);
+    let _guard = completes(locks.lock("a").acquire()).await.unwrap();
+    assert_eq!(encryption_of_locks(&server), TLS);
 }
 
 #[tokio::test]
@@ -278,21 +285,24 @@ async fn a_proxy_that_breaks_tls_still_passes_plaintext() {
     for reply in [None, Some(""), Some("S"), Some("S and no TLS")] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (own, target) = (listener.local_addr().unwrap(), server.address());
-        let serve = move |mut client: TcpStream| async move {
+        let requests_for_tls = Arc::new(AtomicUsize::new(0));
+        let serve = move |mut client: TcpStream, requests: Arc<AtomicUsize>| async move {
             let length = client.read_u32().await?;
             if length != 8 {
                 let mut backend = TcpStream::connect(target).await?;
                 backend.write_u32(length).await?;
                 copy_bidirectional(&mut client, &mut backend).await?;
             } else if let Some(reply) = reply {
+                requests.fetch_add(1, Ordering::Relaxed);
                 client.write_all(reply.as_bytes()).await?;
                 client.read_to_end(&mut Vec::new()).await?;
             }
             std::io::Result::Ok(())
         };
+        let requests = Arc::clone(&requests_for_tls);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(serve(client));
+                tokio::spawn(serve(client, Arc::clone(&requests)));
             }
         });
 
@@ -300,12 +310,16 @@ async fn a_proxy_that_breaks_tls_still_passes_plaintext() {
             .database()
             .url()
             .replace(&target.to_string(), &own.to_string());
-        let locks = Locks::builder(url).connect_timeout(secs(3)).connect().await;
-        let locks = locks.unwrap();
+        // The first login does not wait for the connect timeout.
+        let builder = Locks::builder(url).connect_timeout(secs(600));
+        let locks = completes(builder.connect()).await.unwrap();
         let _guard = completes(locks.lock("a").acquire()).await.unwrap();
 
-        // This needs a new connection, and cannot outlast another stall.
-        drop(locks.lock("b").wait(secs(2)).acquire().await.unwrap());
+        // This needs a new connection, which begins in plaintext after a stall.
+        drop(completes(locks.lock("b").acquire()).await.unwrap());
+        if matches!(reply, Some("" | "S")) {
+            assert_eq!(requests_for_tls.load(Ordering::Relaxed), 1);
+        }
     }
 }
 

@@ -5,8 +5,8 @@
 //!    handshake or a refusal; this also falls back after an error of the client, such as a missing password.
 //! 2. The time spent on TLS counts against no timeout. It is excused only once the server has
 //!    answered, so a silent server fails as early as without TLS.
-//! 3. A path that stalls TLS costs a handle one timeout. Later logins begin in plaintext, unless TLS has
-//!    ever worked.
+//! 3. A path stalls TLS only if a whole plaintext login has overtaken one step of the negotiation. Silence
+//!    alone is no evidence. Later logins then begin in plaintext, unless TLS has ever worked.
 //!
 //! The request for TLS is sent here, because the driver reveals neither its answer nor its duration.
 
@@ -19,11 +19,13 @@ use crate::postgres::session::Session;
 use crate::quorum::Moment;
 use crate::sys::{clock, lock};
 use std::convert::Infallible;
-use std::future::{Ready, ready};
+use std::future::{Ready, pending, ready};
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::sleep;
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect, TlsStream};
 use tokio_postgres::{CancelToken, Client, Config, NoTls};
@@ -31,6 +33,10 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// The protocol's `SSLRequest`: its length, and the code 1234.5679.
 const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+/// How long a step of the negotiation runs alone. It exceeds a round trip between continents, so a
+/// healthy server rarely sees a second connection.
+const HEAD_START: Duration = Duration::from_millis(500);
 
 /// What is tried first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,12 +105,6 @@ impl OptionalTls {
         }
     }
 
-    fn note_stall(&self, fault: &Fault) {
-        if fault.kind() == FaultKind::Timeout {
-            self.has_stalled.store(true, Ordering::Relaxed);
-        }
-    }
-
     async fn tls_first(&self, login: &Login<'_>) -> Result<Session, Fault> {
         let began = clock::now();
         let failure = match self.over_tls(login).await {
@@ -129,12 +129,17 @@ impl OptionalTls {
         session.map_err(|failure| explain(failure, refusal))
     }
 
+    /// Logs in over TLS, or in plaintext if the path stalls that.
     async fn over_tls(&self, login: &Login<'_>) -> Result<Session, Failure> {
         let mut opened = login.open().await.map_err(Failure::Unrelated)?;
+        let head_start = HEAD_START.min(opened.time_left / 2);
 
         let began = clock::now();
-        let reply = with_timeout(opened.time_left, request_tls(&mut opened.stream)).await;
-        let reply = reply.inspect_err(|fault| self.note_stall(fault));
+        let request = with_timeout(opened.time_left, request_tls(&mut opened.stream));
+        let reply = match self.race(login, began, head_start, request).await {
+            ControlFlow::Continue(reply) => reply,
+            ControlFlow::Break(session) => return Ok(session),
+        };
         let is_offered = reply.map_err(|fault| classify(fault, Failure::Handshake))?;
         self.excuse(began);
         if !is_offered {
@@ -142,18 +147,21 @@ impl OptionalTls {
         }
 
         // The rest of the timeout may allow for only one round trip, and a handshake takes up to two.
-        let round_trip = clock::now().since(began);
-        let limit = opened
-            .time_left
-            .saturating_add(round_trip.saturating_mul(2));
+        let round_trips = clock::now().since(began).saturating_mul(2);
+        let limit = opened.time_left.saturating_add(round_trips);
+        let head_start = head_start.saturating_add(round_trips);
+
         let Ok(tls) = MakeTlsConnect::<Socket>::make_tls_connect(
             &mut self.connector.clone(),
             &login.target.name,
         );
         let socket = opened.stream;
         let handshake = async move { tls.connect(socket).await.map_err(from_io) };
-        let stream = login.worker.run(limit, handshake).await;
-        let stream = stream.inspect_err(|fault| self.note_stall(fault));
+        let handshake = login.worker.run(limit, handshake);
+        let stream = match self.race(login, began, head_start, handshake).await {
+            ControlFlow::Continue(stream) => stream,
+            ControlFlow::Break(session) => return Ok(session),
+        };
         let (stream, close_notify) = close_notify::share(stream.map_err(Failure::Handshake)?);
         self.has_worked.store(true, Ordering::Relaxed);
 
@@ -170,6 +178,35 @@ impl OptionalTls {
             .map_err(|fault| classify(fault, Failure::Login))?;
         session.optional_tls = Some(close_notify);
         Ok(session)
+    }
+
+    /// Awaits a `step` of the negotiation, or breaks with a plaintext session that has overtaken it.
+    async fn race<T>(
+        &self,
+        login: &Login<'_>,
+        began: Moment,
+        head_start: Duration,
+        step: impl Future<Output = T>,
+    ) -> ControlFlow<Session, T> {
+        let plaintext = async {
+            sleep(head_start).await;
+            if self.has_worked.load(Ordering::Relaxed) {
+                return pending().await;
+            }
+            // Boxed, since few logins get here.
+            Box::pin(in_plaintext(login, login.open().await?)).await
+        };
+
+        // A failure in plaintext leaves the decision to the step.
+        tokio::select! {
+            biased;
+            outcome = step => ControlFlow::Continue(outcome),
+            Ok(session) = plaintext => {
+                self.has_stalled.store(true, Ordering::Relaxed);
+                self.excuse(began);
+                ControlFlow::Break(session)
+            }
+        }
     }
 
     /// Cancels the statement of a session that [`log_in`](Self::log_in) has encrypted.
