@@ -170,6 +170,9 @@ fn the_playground_works_with_a_short_menu_explained_switches_and_a_short_legend(
     page.shows("label:has(#watchdog)", "extends");
     page.shows("label:has(#restarts)", "restarted master");
     page.shows(".legend", "violation");
+    // In a layer of its own, Chromium sometimes paints only a part of the legend.
+    let position = "computedStyleMap().get('position').value";
+    assert_eq!(page.get(".legend", position), "static");
     assert_eq!(
         page.get(".legend", "innerText.includes('two holders')"),
         false
