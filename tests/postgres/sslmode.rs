@@ -279,48 +279,102 @@ async fn a_server_that_was_silent_at_first_is_reached_over_tls() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
+async fn a_slow_server_without_tls_sees_one_login_for_each_session() {
+    let server = server();
+    set_rules(&server, "host all app all trust");
+    let backends = "SELECT pid FROM pg_stat_activity WHERE usename = 'app'";
+    let backends = || server.sql(backends).unwrap();
+    let (relay, url) = relay_to(&server);
+    let url = url.replace("postgres@", "app@");
+
+    // The refusal of TLS arrives only when the plaintext login has taken a slot.
+    relay.answers(Rule::Hold);
+    let connecting = tokio::spawn(Locks::builder(url).connect_timeout(secs(30)).connect());
+    assert!(eventually(secs(20), || !backends().is_empty()).await);
+    let first = backends();
+    relay.answers(Rule::Pass);
+    let locks = completes(connecting).await.unwrap().unwrap();
+    let _guard = completes(locks.lock("a").acquire()).await.unwrap();
+    assert_eq!(backends(), first);
+
+    // This server has responded, so no later login races.
+    let before = relay.connections().total;
+    relay.answers(Rule::Delay(secs(1)));
+    let _guard = locks.lock("b").wait(secs(30)).acquire().await.unwrap();
+    assert_eq!(relay.connections().total, before + 1);
+}
+
+/// Passes plaintext to `server`. To a request for TLS it sends `reply` and nothing more, or else hangs up.
+///
+/// Returns its port, and the number of requests that it has left open.
+async fn break_tls(server: &Postgres, reply: Option<&'static str>) -> (u16, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (port, target) = (listener.local_addr().unwrap().port(), server.address());
+    let requests = Arc::new(AtomicUsize::new(0));
+
+    let serve = move |mut client: TcpStream, requests: Arc<AtomicUsize>| async move {
+        let length = client.read_u32().await?;
+        if length != 8 {
+            let mut backend = TcpStream::connect(target).await?;
+            backend.write_u32(length).await?;
+            copy_bidirectional(&mut client, &mut backend).await?;
+        } else if let Some(reply) = reply {
+            requests.fetch_add(1, Ordering::Relaxed);
+            client.write_all(reply.as_bytes()).await?;
+            client.read_to_end(&mut Vec::new()).await?;
+        }
+        std::io::Result::Ok(())
+    };
+    let counter = Arc::clone(&requests);
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(serve(client, Arc::clone(&counter)));
+        }
+    });
+    (port, requests)
+}
+
+/// Fails if the first login waits for the connect timeout.
+async fn connect_promptly(url: String) -> Result<Locks, quorumlock::Error> {
+    completes(Locks::builder(url).connect_timeout(secs(600)).connect()).await
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_proxy_that_breaks_tls_still_passes_plaintext() {
-    let server = Postgres::shared();
+    let server = server();
+    set_rules(&server, OPTIONAL);
+
     // It hangs up, ignores the request, or stalls or babbles in the handshake.
     for reply in [None, Some(""), Some("S"), Some("S and no TLS")] {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (own, target) = (listener.local_addr().unwrap(), server.address());
-        let requests_for_tls = Arc::new(AtomicUsize::new(0));
-        let serve = move |mut client: TcpStream, requests: Arc<AtomicUsize>| async move {
-            let length = client.read_u32().await?;
-            if length != 8 {
-                let mut backend = TcpStream::connect(target).await?;
-                backend.write_u32(length).await?;
-                copy_bidirectional(&mut client, &mut backend).await?;
-            } else if let Some(reply) = reply {
-                requests.fetch_add(1, Ordering::Relaxed);
-                client.write_all(reply.as_bytes()).await?;
-                client.read_to_end(&mut Vec::new()).await?;
-            }
-            std::io::Result::Ok(())
-        };
-        let requests = Arc::clone(&requests_for_tls);
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(serve(client, Arc::clone(&requests)));
-            }
-        });
-
-        let url = server
-            .database()
-            .url()
-            .replace(&target.to_string(), &own.to_string());
-        // The first login does not wait for the connect timeout.
-        let builder = Locks::builder(url).connect_timeout(secs(600));
-        let locks = completes(builder.connect()).await.unwrap();
+        let (port, requests) = break_tls(&server, reply).await;
+        let url = |login| format!("postgres://{login}@127.0.0.1:{port}/postgres");
+        let locks = connect_promptly(url(APP)).await.unwrap();
         let _guard = completes(locks.lock("a").acquire()).await.unwrap();
 
         // This needs a new connection, which begins in plaintext after a stall.
         drop(completes(locks.lock("b").acquire()).await.unwrap());
         if matches!(reply, Some("" | "S")) {
-            assert_eq!(requests_for_tls.load(Ordering::Relaxed), 1);
+            assert_eq!(requests.load(Ordering::Relaxed), 1);
         }
+
+        let error = connect_promptly(url(WRONG)).await.unwrap_err();
+        assert!(error.to_string().contains(BAD_PASSWORD), "{error}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn tls_on_one_host_says_nothing_about_the_path_to_another() {
+    // The first host negotiates TLS, but lacks the database.
+    let (other, server) = (tls_server(), Postgres::start());
+    server.sql("CREATE DATABASE jobs").unwrap();
+    let (port, _) = break_tls(&server, Some("")).await;
+
+    let hosts = format!("{},127.0.0.1:{port}", other.address());
+    let locks = connect_promptly(format!("postgres://postgres@{hosts}/jobs")).await;
+    let _guard = completes(locks.unwrap().lock("a").acquire()).await.unwrap();
+    assert_eq!(encryption_of_locks(&server), PLAIN);
 }
 
 #[tokio::test]

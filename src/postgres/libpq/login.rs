@@ -2,14 +2,14 @@
 
 use super::transport::{Connection, Handshake, Socket, Target};
 use super::worker::Worker;
-use crate::master::Fault;
+use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, with_timeout};
 use crate::postgres::session::Session;
 use crate::sys::clock;
 use redis::io::tcp::socket2;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_postgres::{Client, Config};
+use tokio_postgres::{Client, Config, NoTls};
 
 pub(super) struct Login<'a> {
     pub(super) target: Target,
@@ -48,6 +48,10 @@ impl Login<'_> {
         self.finish(opened, handshake).await
     }
 
+    pub(super) async fn in_plaintext(&self, opened: Opened) -> Result<Session, Fault> {
+        self.start(opened, Arc::new(NoTls)).await
+    }
+
     /// Runs `handshake` on the worker, within the rest of the timeout.
     pub(super) async fn finish<S, F>(
         &self,
@@ -62,4 +66,15 @@ impl Login<'_> {
         let target = self.target.clone();
         Ok(Session::new(client, connection, opened.duplicate, target))
     }
+}
+
+/// Whether the login was refused. Poolers and proxies do that with codes of their own.
+pub(super) fn is_refusal(fault: &Fault) -> bool {
+    matches!(fault.kind(), FaultKind::Auth | FaultKind::Server) && !fault.is_server_full
+}
+
+/// Whether a plaintext login may have failed for its lack of TLS.
+pub(super) fn may_require_tls(fault: &Fault) -> bool {
+    // 28000 is the code for any refusal but that of a password.
+    is_refusal(fault) && (fault.kind() == FaultKind::Server || fault.to_string().contains("28000"))
 }

@@ -10,6 +10,7 @@ pub(super) mod optional_tls;
 mod pooler;
 #[cfg(feature = "tls")]
 pub(super) mod revocation;
+mod stall;
 #[cfg(feature = "tls")]
 pub(super) mod tls;
 pub(super) mod transport;

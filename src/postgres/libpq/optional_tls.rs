@@ -5,13 +5,13 @@
 //!    handshake or a refusal; this also falls back after an error of the client, such as a missing password.
 //! 2. The time spent on TLS counts against no timeout. It is excused only once the server has
 //!    answered, so a silent server fails as early as without TLS.
-//! 3. A path stalls TLS only if a whole plaintext login has overtaken one step of the negotiation. Silence
-//!    alone is no evidence. Later logins then begin in plaintext, unless TLS has ever worked.
+//! 3. Logins begin in plaintext once a path has [stalled](super::stall) TLS.
 //!
 //! The request for TLS is sent here, because the driver reveals neither its answer nor its duration.
 
 use super::close_notify;
-use super::login::{Login, Opened};
+use super::login::{Login, Opened, is_refusal, may_require_tls};
+use super::stall::{HEAD_START, Paths};
 use super::transport::{Connection, Handshake, Socket, into_stream};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, from_postgres, with_timeout};
@@ -19,13 +19,11 @@ use crate::postgres::session::Session;
 use crate::quorum::Moment;
 use crate::sys::{clock, lock};
 use std::convert::Infallible;
-use std::future::{Ready, pending, ready};
+use std::future::{Ready, ready};
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::sleep;
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect, TlsStream};
 use tokio_postgres::{CancelToken, Client, Config, NoTls};
@@ -33,10 +31,6 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// The protocol's `SSLRequest`: its length, and the code 1234.5679.
 const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
-
-/// How long a step of the negotiation runs alone. It exceeds a round trip between continents, so a
-/// healthy server rarely sees a second connection.
-const HEAD_START: Duration = Duration::from_millis(500);
 
 /// What is tried first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +44,7 @@ pub(crate) struct OptionalTls {
     preference: Preference,
     /// When a login last reported the time that TLS has cost it, and that time.
     delay: Mutex<(Moment, Duration)>,
-    has_stalled: AtomicBool,
-    has_worked: AtomicBool,
+    paths: Paths,
 }
 
 /// Why there is no session over TLS.
@@ -74,8 +67,7 @@ impl OptionalTls {
             connector,
             preference,
             delay: Mutex::new((Moment::ZERO, Duration::ZERO)),
-            has_stalled: AtomicBool::new(false),
-            has_worked: AtomicBool::new(false),
+            paths: Paths::default(),
         }
     }
 
@@ -97,10 +89,8 @@ impl OptionalTls {
     }
 
     pub(super) async fn log_in(&self, login: &Login<'_>) -> Result<Session, Fault> {
-        let stalls =
-            self.has_stalled.load(Ordering::Relaxed) && !self.has_worked.load(Ordering::Relaxed);
         match self.preference {
-            Preference::Tls if !stalls => self.tls_first(login).await,
+            Preference::Tls if !self.paths.stalls(&login.target) => self.tls_first(login).await,
             Preference::Tls | Preference::Plaintext => self.plaintext_first(login).await,
         }
     }
@@ -109,18 +99,18 @@ impl OptionalTls {
         let began = clock::now();
         let failure = match self.over_tls(login).await {
             Ok(session) => return Ok(session),
-            Err(Failure::NotOffered(opened)) => return in_plaintext(login, opened).await,
+            Err(Failure::NotOffered(opened)) => return login.in_plaintext(opened).await,
             Err(Failure::Unrelated(fault)) => return Err(fault),
             Err(failure @ (Failure::Handshake(_) | Failure::Login(_))) => failure,
         };
 
         self.excuse(began);
-        let session = in_plaintext(login, login.open().await?).await;
+        let session = login.in_plaintext(login.open().await?).await;
         session.map_err(|in_plaintext| explain(failure, in_plaintext))
     }
 
     async fn plaintext_first(&self, login: &Login<'_>) -> Result<Session, Fault> {
-        let refusal = match in_plaintext(login, login.open().await?).await {
+        let refusal = match login.in_plaintext(login.open().await?).await {
             Err(fault) if is_refusal(&fault) => fault,
             outcome => return outcome,
         };
@@ -135,13 +125,30 @@ impl OptionalTls {
         let head_start = HEAD_START.min(opened.time_left / 2);
 
         let began = clock::now();
-        let request = with_timeout(opened.time_left, request_tls(&mut opened.stream));
-        let reply = match self.race(login, began, head_start, request).await {
+        let in_its_place = |plaintext: Result<Session, Fault>| {
+            self.excuse(began);
+            plaintext.map_err(Failure::Unrelated)
+        };
+
+        let request = async {
+            let request = request_tls(&mut opened.stream);
+            let is_offered = with_timeout(opened.time_left, request).await?;
+            self.excuse(began);
+            if !is_offered {
+                self.paths.handle_negotiated(&login.target);
+            }
+            Ok(is_offered)
+        };
+        let is_refused = |reply: &Result<bool, Fault>| matches!(reply, Ok(false));
+        let reply = match self
+            .paths
+            .race(login, head_start, request, is_refused)
+            .await
+        {
             ControlFlow::Continue(reply) => reply,
-            ControlFlow::Break(session) => return Ok(session),
+            ControlFlow::Break(outcome) => return in_its_place(outcome),
         };
         let is_offered = reply.map_err(|fault| classify(fault, Failure::Handshake))?;
-        self.excuse(began);
         if !is_offered {
             return Err(Failure::NotOffered(opened));
         }
@@ -158,12 +165,16 @@ impl OptionalTls {
         let socket = opened.stream;
         let handshake = async move { tls.connect(socket).await.map_err(from_io) };
         let handshake = login.worker.run(limit, handshake);
-        let stream = match self.race(login, began, head_start, handshake).await {
+        let stream = match self
+            .paths
+            .race(login, head_start, handshake, |_| false)
+            .await
+        {
             ControlFlow::Continue(stream) => stream,
-            ControlFlow::Break(session) => return Ok(session),
+            ControlFlow::Break(outcome) => return in_its_place(outcome),
         };
         let (stream, close_notify) = close_notify::share(stream.map_err(Failure::Handshake)?);
-        self.has_worked.store(true, Ordering::Relaxed);
+        self.paths.handle_negotiated(&login.target);
 
         let encrypted = Opened {
             stream,
@@ -178,35 +189,6 @@ impl OptionalTls {
             .map_err(|fault| classify(fault, Failure::Login))?;
         session.optional_tls = Some(close_notify);
         Ok(session)
-    }
-
-    /// Awaits a `step` of the negotiation, or breaks with a plaintext session that has overtaken it.
-    async fn race<T>(
-        &self,
-        login: &Login<'_>,
-        began: Moment,
-        head_start: Duration,
-        step: impl Future<Output = T>,
-    ) -> ControlFlow<Session, T> {
-        let plaintext = async {
-            sleep(head_start).await;
-            if self.has_worked.load(Ordering::Relaxed) {
-                return pending().await;
-            }
-            // Boxed, since few logins get here.
-            Box::pin(in_plaintext(login, login.open().await?)).await
-        };
-
-        // A failure in plaintext leaves the decision to the step.
-        tokio::select! {
-            biased;
-            outcome = step => ControlFlow::Continue(outcome),
-            Ok(session) = plaintext => {
-                self.has_stalled.store(true, Ordering::Relaxed);
-                self.excuse(began);
-                ControlFlow::Break(session)
-            }
-        }
     }
 
     /// Cancels the statement of a session that [`log_in`](Self::log_in) has encrypted.
@@ -248,10 +230,6 @@ async fn read_error(socket: &mut Socket) -> Fault {
     login.map_or_else(from_postgres, |_| Fault::new(FaultKind::Protocol))
 }
 
-async fn in_plaintext(login: &Login<'_>, opened: Opened) -> Result<Session, Fault> {
-    login.start(opened, Arc::new(NoTls)).await
-}
-
 async fn start_encrypted(
     mut config: Config,
     stream: impl TlsStream + Unpin + Send + 'static,
@@ -287,11 +265,6 @@ fn classify(fault: Fault, step: fn(Fault) -> Failure) -> Failure {
     }
 }
 
-/// Whether the login was refused. Poolers and proxies do that with codes of their own.
-fn is_refusal(fault: &Fault) -> bool {
-    matches!(fault.kind(), FaultKind::Auth | FaultKind::Server) && !fault.is_server_full
-}
-
 /// Whether no rule admits this kind of connection. The file's name is in every translation.
 fn lacks_rule(fault: &Fault) -> bool {
     fault.to_string().contains("pg_hba.conf")
@@ -303,10 +276,7 @@ fn lacks_rule(fault: &Fault) -> bool {
 fn explain(over_tls: Failure, in_plaintext: Fault) -> Fault {
     use FaultKind::{ConnectionLost, Timeout};
 
-    // 28000 is the code for any refusal but that of a password.
-    let may_require_tls = is_refusal(&in_plaintext)
-        && (in_plaintext.kind() == FaultKind::Server || in_plaintext.to_string().contains("28000"));
-    if !may_require_tls {
+    if !may_require_tls(&in_plaintext) {
         return in_plaintext;
     }
 
