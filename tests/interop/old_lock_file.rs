@@ -1,4 +1,4 @@
-//! The README's lines add the library to a project that has old versions in its `Cargo.lock`.
+//! The lines of the README and the guide add the library to a project that has old versions in its `Cargo.lock`.
 
 use quorumlock_masters::Fleet;
 use std::fs;
@@ -58,22 +58,28 @@ fn create(project: &Path) {
     fs::write(project.join("Cargo.toml"), MANIFEST.replace("\"=", "\"")).unwrap();
 }
 
+fn line_of(page: &str, start: &str) -> String {
+    let text = fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
+    let line = text.lines().find(|line| line.starts_with(start));
+    line.unwrap().to_owned()
+}
+
 /// The git URL installs `HEAD`, without uncommitted changes.
 #[test]
 #[ignore = "long; needs git"]
-fn the_readme_installs_by_path_and_by_git_url() {
-    let readme = fs::read_to_string(Path::new(ROOT).join("README.md")).unwrap();
+fn the_manual_installs_by_path_and_by_git_url() {
     let fleet = Fleet::start(1);
 
-    for (start, placeholder, source) in [
-        ("cargo add --path", "../quorumlock", r#""$ROOT""#),
-        ("cargo add --git", "URL", r#""file://$ROOT""#),
-    ] {
+    let by_path = line_of("README.md", "cargo add --path").replace("../quorumlock", r#""$ROOT""#);
+    let by_url = line_of("docs/introduction.md", "cargo add --git");
+    // The guide gives this remedy for a conflict with an old lock file.
+    let by_url = by_url.replace("URL", r#""file://$ROOT""#) + " || cargo update";
+
+    for line in [by_path, by_url] {
         let project = tempfile::tempdir().unwrap();
         create(project.path());
 
-        let line = readme.lines().find(|line| line.starts_with(start)).unwrap();
-        shell(project.path(), &line.replace(placeholder, source));
+        shell(project.path(), &line);
         shell(project.path(), &format!("cargo run -- {}", fleet[0].url()));
     }
 }
