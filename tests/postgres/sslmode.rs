@@ -299,9 +299,15 @@ async fn a_slow_server_without_tls_sees_one_login_for_each_session() {
 
     // This server has responded, so no later login races.
     let before = relay.connections().total;
-    relay.answers(Rule::Delay(secs(1)));
-    let _guard = locks.lock("b").wait(secs(30)).acquire().await.unwrap();
-    assert_eq!(relay.connections().total, before + 1);
+    let opened = || relay.connections().total - before;
+    relay.answers(Rule::Hold);
+    let watch = async {
+        assert!(eventually(secs(20), || opened() > 0).await);
+        assert!(!eventually(secs(1), || opened() > 1).await);
+        relay.answers(Rule::Pass);
+    };
+    let (guard, ()) = tokio::join!(locks.lock("b").wait(secs(30)).acquire(), watch);
+    drop(guard.unwrap());
 }
 
 /// Passes plaintext to `server`. To a request for TLS it sends `reply` and nothing more, or else hangs up.
