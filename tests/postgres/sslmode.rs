@@ -5,13 +5,15 @@ use crate::support::{completes, eventually, ms, secs};
 use quorumlock::postgres::{Builder, Locks};
 use quorumlock_masters::{PgBouncer, Postgres, Rule};
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 const TLS: &str = "ssl=t";
@@ -366,7 +368,88 @@ async fn a_proxy_that_breaks_tls_still_passes_plaintext() {
 
         let error = connect_promptly(url(WRONG)).await.unwrap_err();
         assert!(error.to_string().contains(BAD_PASSWORD), "{error}");
+
+        let elsewhere = url(APP).replace("/postgres", "/missing");
+        let error = connect_promptly(elsewhere).await.unwrap_err();
+        assert!(error.to_string().contains("3D000"), "{error}");
     }
+}
+
+/// Forwards each connection to the address that `route` gives on its arrival, and returns a URL.
+///
+/// A connection queues for one of `places`, as it does at a load balancer with a connection limit.
+async fn balance(
+    places: Arc<Semaphore>,
+    route: impl Fn() -> SocketAddr + Send + 'static,
+) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let (places, target) = (Arc::clone(&places), route());
+            tokio::spawn(async move {
+                let _place = places.acquire().await.unwrap();
+                copy_bidirectional(&mut client, &mut TcpStream::connect(target).await?).await
+            });
+        }
+    });
+    format!("postgres://postgres@{address}/postgres")
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_login_that_queued_at_a_proxy_needs_only_one_place() {
+    for (server, expected) in [(server(), PLAIN), (tls_server(), TLS)] {
+        let places = Arc::new(Semaphore::new(0));
+        let arrivals = Arc::new(AtomicUsize::new(0));
+        let (counter, target) = (Arc::clone(&arrivals), server.address());
+        let route = move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+            target
+        };
+        let url = balance(Arc::clone(&places), route).await;
+
+        // A place becomes free once the plaintext login has joined the queue too.
+        let connecting = tokio::spawn(connect_promptly(url));
+        assert!(eventually(secs(20), || arrivals.load(Ordering::Relaxed) == 2).await);
+        places.add_permits(1);
+
+        let locks = connecting.await.unwrap().unwrap();
+        let _guard = completes(locks.lock("a").acquire()).await.unwrap();
+        assert_eq!(encryption_of_locks(&server), expected);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_path_that_begins_to_stall_tls_is_detected() {
+    let server = tls_server();
+    let (port, requests) = break_tls(&server, Some("S")).await;
+    let (healthy, stalling) = (server.address(), SocketAddr::from(([127, 0, 0, 1], port)));
+    let has_moved = Arc::new(AtomicBool::new(false));
+    let switch = Arc::clone(&has_moved);
+    let route = move || match switch.load(Ordering::Relaxed) {
+        true => stalling,
+        false => healthy,
+    };
+    let url = balance(Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)), route).await;
+
+    let builder = Locks::builder(url).connect_timeout(secs(2));
+    let locks = completes(builder.connect()).await.unwrap();
+    let mut guards = vec![completes(locks.lock("a").acquire()).await.unwrap()];
+    assert_eq!(encryption_of_locks(&server), TLS);
+    has_moved.store(true, Ordering::Relaxed);
+
+    // Each lock needs a new connection. Soon one of them begins in plaintext.
+    for key in 0..8_i64 {
+        let before = requests.load(Ordering::Relaxed);
+        guards.push(completes(locks.lock(key).acquire()).await.unwrap());
+        if before > 0 && requests.load(Ordering::Relaxed) == before {
+            return;
+        }
+    }
+    panic!("every login waited for the handshake");
 }
 
 #[tokio::test]

@@ -130,16 +130,16 @@ impl OptionalTls {
             plaintext.map_err(Failure::Unrelated)
         };
 
-        let request = async {
+        let request = async move {
             let request = request_tls(&mut opened.stream);
             let is_offered = with_timeout(opened.time_left, request).await?;
             self.excuse(began);
             if !is_offered {
                 self.paths.handle_negotiated(&login.target);
             }
-            Ok(is_offered)
+            Ok((opened, is_offered))
         };
-        let is_refused = |reply: &Result<bool, Fault>| matches!(reply, Ok(false));
+        let is_refused = |reply: &Result<(Opened, bool), Fault>| matches!(reply, Ok((_, false)));
         let reply = match self
             .paths
             .race(login, head_start, request, is_refused)
@@ -148,7 +148,7 @@ impl OptionalTls {
             ControlFlow::Continue(reply) => reply,
             ControlFlow::Break(outcome) => return in_its_place(outcome),
         };
-        let is_offered = reply.map_err(|fault| classify(fault, Failure::Handshake))?;
+        let (opened, is_offered) = reply.map_err(|fault| classify(fault, Failure::Handshake))?;
         if !is_offered {
             return Err(Failure::NotOffered(opened));
         }
@@ -173,6 +173,9 @@ impl OptionalTls {
             ControlFlow::Continue(stream) => stream,
             ControlFlow::Break(outcome) => return in_its_place(outcome),
         };
+        if matches!(&stream, Err(fault) if fault.kind() == FaultKind::Timeout) {
+            self.paths.handle_timeout(&login.target);
+        }
         let (stream, close_notify) = close_notify::share(stream.map_err(Failure::Handshake)?);
         self.paths.handle_negotiated(&login.target);
 

@@ -3,9 +3,11 @@
 //! If a step of the negotiation is late, a plaintext login starts beside it.
 //!
 //! Invariants:
-//! 1. A path stalls TLS only if the server's verdict on that login overtakes the step. Silence is no evidence.
-//! 2. Once a host has completed a negotiation, even by refusing TLS, no login to it races again. So a
-//!    server that becomes slow gets no extra connections.
+//! 1. A path stalls TLS only if that login succeeds before the step ends. Silence is no evidence.
+//! 2. Once a host has completed a negotiation, even by refusing TLS, no login to it races until a
+//!    handshake times out. So a server that becomes slow gets no extra connections.
+//! 3. No login waits for a second connection while it keeps an unused one open. A proxy may have only
+//!    one place for both.
 
 use super::login::{Login, may_require_tls};
 use super::transport::Target;
@@ -43,6 +45,11 @@ impl Paths {
         lock(&self.0).insert(key(target), Path::Negotiates);
     }
 
+    /// The path may have changed, so the next login races again.
+    pub(super) fn handle_timeout(&self, target: &Target) {
+        lock(&self.0).remove(&key(target));
+    }
+
     fn get(&self, target: &Target) -> Option<Path> {
         lock(&self.0).get(&key(target)).copied()
     }
@@ -50,6 +57,7 @@ impl Paths {
     /// Continues with the outcome of `step`, or breaks with that of a plaintext login.
     ///
     /// If an outcome `rules_out_tls`, a login that has begun is finished: it may have taken the server's last slot.
+    /// That outcome must own its connection, which is closed first.
     pub(super) async fn race<T>(
         &self,
         login: &Login<'_>,
@@ -69,16 +77,16 @@ impl Paths {
         let plaintext = Box::pin(async { login.in_plaintext(login.open().await?).await });
         match select(step, plaintext).await {
             Either::Left((outcome, plaintext)) if rules_out_tls(&outcome) => {
+                drop(outcome);
                 ControlFlow::Break(plaintext.await)
             }
             Either::Left((outcome, _)) => ControlFlow::Continue(outcome),
-            Either::Right((Err(fault), step)) if !is_verdict(&fault) => {
-                ControlFlow::Continue(step.await)
-            }
-            Either::Right((verdict, _)) => {
+            Either::Right((Err(fault), _)) if is_verdict(&fault) => ControlFlow::Break(Err(fault)),
+            Either::Right((Err(_), step)) => ControlFlow::Continue(step.await),
+            Either::Right((Ok(session), _)) => {
                 let mut paths = lock(&self.0);
                 paths.entry(key(&login.target)).or_insert(Path::Stalls);
-                ControlFlow::Break(verdict)
+                ControlFlow::Break(Ok(session))
             }
         }
     }
@@ -86,7 +94,8 @@ impl Paths {
 
 /// Whether the server has refused a plaintext login for a reason that TLS would not remove.
 fn is_verdict(fault: &Fault) -> bool {
-    matches!(fault.kind(), FaultKind::Auth | FaultKind::Server) && !may_require_tls(fault)
+    use FaultKind::{Auth, Loading, Pooled, Server, WrongPlace};
+    matches!(fault.kind(), Auth | Loading | Pooled | Server | WrongPlace) && !may_require_tls(fault)
 }
 
 fn key(target: &Target) -> (String, u16) {
