@@ -35,7 +35,7 @@ fn commits() -> impl Iterator<Item = &'static str> {
 /// - 6 adds no stored record.
 /// - 7 adds PostgreSQL's table of periods.
 /// - 8 adds the scenario key `fence-reads`.
-/// - 9 and 10 add no stored record.
+/// - 9 to 11 add no stored record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Release(pub(crate) usize);
 
