@@ -16,6 +16,7 @@ use futures_util::future::try_join_all;
 use futures_util::{FutureExt, StreamExt};
 use redis::io::tcp::socket2::Socket;
 use std::net::Shutdown;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -84,6 +85,7 @@ pub(super) enum Path {
 pub struct Holder {
     pid: i32,
     application_name: String,
+    client_address: Option<SocketAddr>,
     pub(super) is_reader: bool,
 }
 
@@ -96,6 +98,14 @@ impl Holder {
     /// The session's `application_name`. This library puts the lock's name there.
     pub fn application_name(&self) -> &str {
         &self.application_name
+    }
+
+    /// The address from which the session connected. Behind a proxy, that is the proxy's.
+    ///
+    /// It is `None` for a Unix socket, and unless the asking role has the privileges of the session's
+    /// role or of `pg_read_all_stats`.
+    pub fn client_address(&self) -> Option<SocketAddr> {
+        self.client_address
     }
 }
 
@@ -292,14 +302,19 @@ impl Session {
 
     pub(super) async fn holders(&self, id: LockId) -> Result<Vec<Holder>, Fault> {
         let sql = format!(
-            "SELECT l.pid, coalesce(a.application_name, ''), l.mode = 'ShareLock' FROM ({}) l \
+            "SELECT l.pid, coalesce(a.application_name, ''), l.mode = 'ShareLock', \
+             a.client_addr, a.client_port FROM ({}) l \
              LEFT JOIN pg_catalog.pg_stat_activity a ON a.pid = l.pid WHERE l.granted ORDER BY l.pid",
             locks_on(id)
         );
         let holder = |row: &Row| {
+            let host: Option<IpAddr> = row.try_get(3)?;
+            let port: Option<i32> = row.try_get(4)?;
+            let port = port.and_then(|port| u16::try_from(port).ok());
             Ok(Holder {
                 pid: row.try_get(0)?,
                 application_name: row.try_get(1)?,
+                client_address: host.zip(port).map(SocketAddr::from),
                 is_reader: row.try_get(2)?,
             })
         };

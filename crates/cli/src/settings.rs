@@ -27,7 +27,7 @@ const NO_MASTERS: &str = "no masters were given: use --masters redis://HOST:PORT
     (QUORUMLOCK_MASTERS_FILE)\n  hint: for temporary local masters, run eval \"$(quorumlock masters start)\"";
 
 const ONLY_RUN: &str = "postgres:// supports only `run`, `status` and `forget`: an advisory lock ends with its session, so \
-    another process cannot extend or release it";
+    another process cannot extend or release it (hint: to clear a stuck lock, stop its holder; `status` names the session)";
 
 /// What every subcommand that talks to masters needs.
 pub(crate) struct Settings {

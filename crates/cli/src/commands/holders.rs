@@ -106,7 +106,14 @@ fn fault_of(error: &Error) -> Option<&Fault> {
 fn describe_holders(found: &[Holder]) -> String {
     let session = |holder: &Holder| {
         let name = names::show(holder.application_name().as_bytes());
-        format!("session {} ({name})", holder.pid())
+        let origin = holder
+            .client_address()
+            .map(|address| format!(" from {address}"));
+        format!(
+            "session {} ({name}){}",
+            holder.pid(),
+            origin.unwrap_or_default()
+        )
     };
     let sessions: Vec<String> = found.iter().map(session).collect();
     format!("held by {}", sessions.join(", "))
@@ -128,7 +135,13 @@ fn to_json(resource: &[u8], verdict: &str, found: &[Holder], last_period: &LastP
     let mut json = Map::new();
     names::put(&mut json, "resource", resource);
     json.insert("verdict".to_owned(), json!(verdict));
-    let session = |holder: &Holder| json!({"pid": holder.pid(), "application_name": holder.application_name()});
+    let session = |holder: &Holder| {
+        json!({
+            "pid": holder.pid(),
+            "application_name": holder.application_name(),
+            "client_address": holder.client_address().map(|address| address.to_string()),
+        })
+    };
     let sessions: Vec<Value> = found.iter().map(session).collect();
     json.insert("sessions".to_owned(), json!(sessions));
 

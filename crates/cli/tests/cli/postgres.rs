@@ -345,3 +345,44 @@ fn status_warns_if_a_free_name_spells_an_advisory_key_that_is_held() {
         assert_eq!(said.err.contains(warning), is_warned, "{said:?}");
     }
 }
+
+#[test]
+#[ignore = "needs postgres"]
+fn status_gives_the_address_to_a_role_that_may_see_it_and_the_session_to_end() {
+    let database = Postgres::shared().database();
+    let folder = tempfile::tempdir().unwrap();
+    let job_output = JobOutput::new(folder.path(), "job");
+    let holder = Running::start(
+        on(&database),
+        run("job", &job_output.script("echo up; sleep 100")),
+    );
+    job_output.expect("up");
+
+    database.sql("CREATE ROLE onlooker LOGIN").unwrap();
+    let (_, server) = database.url().split_once('@').unwrap();
+    let session = || {
+        let onlooker = on_urls(&[format!("postgres://onlooker@{server}")]);
+        let mut json = output(onlooker, words("status job --json"))
+            .expect(0)
+            .json();
+        json["resources"][0]["sessions"][0].take()
+    };
+    let hidden = session();
+    assert!(hidden["client_address"].is_null(), "{hidden}");
+
+    let pid = &hidden["pid"];
+    let port = database.sql(&format!(
+        "SELECT client_port FROM pg_stat_activity WHERE pid = {pid}"
+    ));
+    let address = format!("127.0.0.1:{}", port.unwrap());
+    let said = output(on(&database), words("status job"));
+    assert!(said.out.contains(&format!(" from {address}")), "{said:?}");
+    database.sql("GRANT pg_read_all_stats TO onlooker").unwrap();
+    assert_eq!(session()["client_address"], address);
+
+    database
+        .sql(&format!("SELECT pg_terminate_backend({pid})"))
+        .unwrap();
+    holder.end().expect(76);
+    output(on(&database), run("job --wait 1m", &["true"])).expect(0);
+}
