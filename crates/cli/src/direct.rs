@@ -227,21 +227,21 @@ impl Connection {
     }
 
     /// Scans for string keys that match `pattern`, stopping after about `at_most` matches or a
-    /// fixed number of calls. Returns the keys, unordered, and whether the scan was complete.
+    /// fixed number of calls. Returns the keys, unordered, and how the scan ended.
     pub(crate) async fn scan(
         &mut self,
         filter: KeyFilter,
         pattern: &[u8],
         at_most: usize,
-    ) -> QueryResult<(Vec<Vec<u8>>, bool)> {
+    ) -> QueryResult<(Vec<Vec<u8>>, ScanEnd)> {
         /// A few hundred microseconds of server time per call.
         const SCAN_COUNT: &[u8] = b"1000";
-        /// Bounds the work on a database with millions of keys.
-        const MAX_SCAN_CALLS: usize = 100;
+        // This bounds the work on a database with millions of keys. A pattern saves no calls, since
+        // the server applies it to the keys that a call has read. `doctor` needs only a sample.
+        let max_calls = if filter == KeyFilter::All { 100 } else { 1_000 };
+
         let (mut found, mut cursor) = (Vec::new(), b"0".to_vec());
-        // `status` without arguments has no pattern that the user could narrow, so it scans longer.
-        let rounds = if filter == KeyFilter::OwnLocks { 10 } else { 1 };
-        for _ in 0..rounds * MAX_SCAN_CALLS {
+        for _ in 0..max_calls {
             let args: [&[u8]; 8] = [
                 b"SCAN", &cursor, b"MATCH", pattern, b"COUNT", SCAN_COUNT, b"TYPE", b"string",
             ];
@@ -254,6 +254,7 @@ impl Connection {
             let mut keys: Vec<Vec<u8>> =
                 keys.iter().filter_map(bytes).map(<[u8]>::to_vec).collect();
             if filter != KeyFilter::All {
+                keys.retain(|key| !key.starts_with(RESERVED_PREFIX));
                 keys = self
                     .drop_keys_if(keys, b"PTTL", &[], |ttl| matches!(ttl, Value::Int(..0)))
                     .await?;
@@ -268,13 +269,13 @@ impl Connection {
             found.append(&mut keys);
             cursor = bytes(next).unwrap_or(b"0").to_vec();
             if cursor == b"0" {
-                return Ok((found, true));
+                return Ok((found, ScanEnd::Complete));
             }
             if found.len() >= at_most {
-                break;
+                return Ok((found, ScanEnd::TooManyMatches));
             }
         }
-        Ok((found, false))
+        Ok((found, ScanEnd::TooManyKeys))
     }
 
     /// Drops the keys for which `command KEY args` succeeds with an `unwanted` reply.
@@ -301,18 +302,33 @@ impl Connection {
     }
 }
 
-/// Whether the first 33 bytes of a value are a token of this library (a UUID in 32 hexadecimal
-/// digits), or the start of another of its lock values.
+/// Whether the first 33 bytes of a value are a token of this library, or the start of another of its
+/// lock values.
 fn is_own_lock(start: &[u8]) -> bool {
+    start.starts_with(RESERVED_PREFIX) || is_own_token(start)
+}
+
+/// Whether a value is a random UUID in 32 hexadecimal digits, as this library's tokens are.
+pub(crate) fn is_own_token(value: &[u8]) -> bool {
     let is_random =
         |uuid: Uuid| uuid.get_version_num() == 4 && uuid.get_variant() == Variant::RFC4122;
-    start.starts_with(RESERVED_PREFIX) || Uuid::try_parse_ascii(start).is_ok_and(is_random)
+    value.len() == 32 && Uuid::try_parse_ascii(value).is_ok_and(is_random)
+}
+
+/// Why a scan ended. Of several scans, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ScanEnd {
+    Complete,
+    /// A narrower pattern gets further.
+    TooManyMatches,
+    /// No pattern gets further.
+    TooManyKeys,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyFilter {
     All,
-    /// Keys with an expiry, which every lock has.
+    /// Keys with an expiry, which every lock has, other than this library's records.
     Expiring,
     /// Keys with an expiry whose value has the format of this library's locks.
     OwnLocks,

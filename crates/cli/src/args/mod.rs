@@ -323,8 +323,8 @@ pub(crate) struct Status {
     named: Vec<OsString>,
     /// Show up to 1000 held locks that match a glob pattern, such as 'cron:*'
     ///
-    /// The wildcards are *, ? and character classes. Keys are read incrementally with SCAN. A very
-    /// large database is scanned only in part, and the output says so.
+    /// The wildcards are *, ? and character classes. Keys are read incrementally with SCAN. It
+    /// stops after about a million keys on a master, matching or not, and the output then says so.
     #[arg(long, value_name = "PATTERN")]
     pub(crate) matching: Option<OsString>,
     /// Refresh at this interval (default: 1s) and show how long locks have been held

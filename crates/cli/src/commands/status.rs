@@ -15,6 +15,7 @@ use serde_json::json;
 use self::hold_time::{HoldTime, HoldTracker};
 use self::obstacles::{Obstacles, Unconfirmed};
 use crate::args::Status;
+use crate::direct::ScanEnd;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::layout;
@@ -67,6 +68,14 @@ pub(super) fn doubt(certainty: Certainty) -> &'static str {
         Certainty::IfNew => "masters that have just started are either new or have lost their data",
         _ => "a silent, quarantined or undecided master may have voted for a holder",
     }
+}
+
+/// A hint for a name under which nothing was found, if it may have been meant as a glob.
+pub(super) fn pattern_hint(name: &[u8]) -> Option<&'static str> {
+    let hint = "(hint: a name is not a pattern; `quorumlock status --matching PATTERN` lists the locks that match one)";
+    name.iter()
+        .any(|byte| b"*?[".contains(byte))
+        .then_some(hint)
 }
 
 /// A script may ask new masters before their first lock, so those alone are no failure.
@@ -163,7 +172,7 @@ async fn query(
         None => Certainty::Certain,
     };
     let is_unproven = of_list != Certainty::Certain;
-    let complete = found.as_ref().map(|found| found.complete && !is_unproven);
+    let scan_end = found.as_ref().map(|found| found.end);
     snapshots.extend(found.into_iter().flat_map(|found| found.snapshots));
     obstacles::read_unconfirmed(settings, &mut snapshots).await?;
     if let Some(tracker) = tracker {
@@ -178,8 +187,8 @@ async fn query(
     if obstacles.iter().next().is_some() {
         json["not_voting"] = obstacles.to_json();
     }
-    if let Some(complete) = complete {
-        json["complete"] = json!(complete);
+    if let Some(end) = scan_end {
+        json["complete"] = json!(end == ScanEnd::Complete && !is_unproven);
     }
     let longest = settings.max_ttl().unwrap_or(LONGEST_TTL);
     let disabled = redlock.disabled_features().into_iter();
@@ -187,16 +196,19 @@ async fn query(
         .map(|feature| format!("\nnote: {feature}"))
         .collect();
     Ok(Answer {
-        text: match complete {
-            Some(complete) => {
+        text: match scan_end {
+            Some(end) => {
                 let list = match snapshots.is_empty() {
                     true if is_unproven => {
                         format!("unknown: no lock was found, but {}", doubt(of_list))
                     }
-                    true if complete && args.matching.is_none() => NO_LOCKS.to_owned(),
-                    _ => text::table(&snapshots, complete, of_list, &obstacles),
+                    true if end != ScanEnd::Complete => "no lock was found".to_owned(),
+                    true if args.matching.is_none() => NO_LOCKS.to_owned(),
+                    true => "no matching locks".to_owned(),
+                    false => text::table(&snapshots, of_list, &obstacles),
                 };
-                list + &String::from_iter(obstacles.iter().map(|it| format!("\n{it}")))
+                list + text::scan_advice(end)
+                    + &String::from_iter(obstacles.iter().map(|it| format!("\n{it}")))
             }
             None => {
                 let texts: Vec<String> = snapshots

@@ -19,8 +19,8 @@ use super::scratch::Scratch;
 use super::{client, peers, permissions};
 use crate::clock::{self, Instant};
 use crate::direct::{
-    self, Connection, Entry, KeyFilter, QueryError, QueryResult, bytes, escape_glob, number, text,
-    timeout_error, unreadable,
+    self, Connection, Entry, KeyFilter, QueryError, QueryResult, ScanEnd, bytes, escape_glob,
+    number, text, timeout_error, unreadable,
 };
 use crate::failure::Failure;
 use crate::settings::{DEFAULT_MAX_TTL, Settings};
@@ -409,9 +409,10 @@ fn since(now: Duration, at: &Value) -> Option<Duration> {
 /// Keys that hold what looks like an owner's token, and never expire.
 async fn unexpiring(conn: &mut Connection, prefix: &[u8]) -> QueryResult<UnexpiringKeys> {
     let pattern = [escape_glob(prefix), b"*".to_vec()].concat();
-    let (mut keys, all) = conn
+    let (mut keys, end) = conn
         .scan(KeyFilter::All, &pattern, MAX_SCANNED_KEYS)
         .await?;
+    let all = end == ScanEnd::Complete;
     let scanned = keys.len();
     keys.retain(|key| !key.starts_with(quorum::RESERVED_PREFIX));
     let expiries = query_each(conn, &keys, &[b"PTTL"], &[]).await?;

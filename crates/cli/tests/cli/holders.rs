@@ -56,6 +56,49 @@ fn the_holder_is_named_with_its_label_escaped() {
     assert!(oversized.expect(2).err.contains("512 bytes"));
 }
 
+/// A program's long hold has such a record: no label, no fencing token, and the time of the grant.
+#[test]
+fn a_holder_without_a_label_is_named() {
+    let fleet = Fleet::start(1);
+    let lock = output(on(&fleet), words("acquire k --ttl 1m --json")).json();
+    let record = format!("{} 1000 412 0 web-1 ", lock["token"].as_str().unwrap());
+    fleet[0]
+        .command(&["SET", "quorumlock:holder:k", &record])
+        .unwrap();
+
+    let status = output(on(&fleet), words("status k --json")).json();
+    assert_eq!(
+        status["resources"][0]["holder"],
+        serde_json::json!({"host": "web-1", "pid": 412, "since_ms": 1000, "label": ""})
+    );
+    for line in [
+        "status k",
+        "status",
+        "run k -n -- true",
+        "release k --force",
+    ] {
+        let said = output(on(&fleet), words(line));
+        let text = said.out + &said.err;
+        assert!(
+            text.contains("pid 412 on web-1 since 1970-01-01T00:00:01Z"),
+            "{line}: {text}"
+        );
+    }
+}
+
+#[test]
+fn status_says_that_it_counts_waiting_clients() {
+    let fleet = Fleet::start(1);
+    output(on(&fleet), words("acquire k --ttl 1m")).expect(0);
+    let _waiters = [(); 2].map(|()| Running::start(on(&fleet), run("k", &["true"])));
+    let mut text = String::new();
+    assert!(eventually(WAIT_LIMIT, || {
+        text = output(on(&fleet), words("status k")).out;
+        text.contains("waiters: 2")
+    }));
+    assert!(text.contains("waiters: 2 clients"), "{text}");
+}
+
 #[test]
 fn later_commands_extend_and_delete_the_record() {
     let fleet = Fleet::start(1);

@@ -6,11 +6,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorumlock::quorum::{Certainty, RESERVED_PREFIX, quorum_of};
+use quorumlock::quorum::{Certainty, quorum_of};
 use quorumlock::{KeyState, MasterStatus, Membership, Redlock, Verdict};
 
 use super::Snapshot;
-use crate::direct::{self, Entry, KeyFilter, QueryResult, escape_glob};
+use crate::direct::{self, Entry, KeyFilter, QueryResult, ScanEnd, escape_glob};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::settings::Settings;
@@ -25,8 +25,8 @@ pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Found {
     pub(super) snapshots: Vec<Snapshot>,
-    /// False if the scan or the list was truncated.
-    pub(super) complete: bool,
+    /// Whether the scan or the list was truncated, and why.
+    pub(super) end: ScanEnd,
     /// Whether each master has answered the scan.
     pub(super) scanned: Vec<bool>,
 }
@@ -87,7 +87,7 @@ async fn find(
     pattern: &[u8],
 ) -> Result<Found, Failure> {
     let prefix = settings.prefix().unwrap_or_default();
-    let (names, complete, scanned) = names(settings, filter, prefix, pattern).await?;
+    let (names, end, scanned) = names(settings, filter, prefix, pattern).await?;
     let mut snapshots = Vec::new();
     for batch in names.chunks(BATCH_SIZE) {
         let status = redlock.status_all(batch).await?;
@@ -103,19 +103,19 @@ async fn find(
     }
     Ok(Found {
         snapshots,
-        complete,
+        end,
         scanned,
     })
 }
 
-/// Scans all masters. Returns the matching resource names, whether that list is complete, and
+/// Scans all masters. Returns the matching resource names, how the scans ended, and
 /// whether each master has answered.
 async fn names(
     settings: &Settings,
     filter: KeyFilter,
     prefix: &[u8],
     pattern: &[u8],
-) -> Result<(Vec<Vec<u8>>, bool, Vec<bool>), Failure> {
+) -> Result<(Vec<Vec<u8>>, ScanEnd, Vec<bool>), Failure> {
     let entries = direct::entries(settings)?;
     let pattern = [&escape_glob(prefix), pattern].concat();
     let result = join_all(entries.iter().map(|entry| scan(entry, filter, &pattern))).await;
@@ -140,36 +140,35 @@ async fn names(
         return Err(Failure::new("unreachable", Exit::Unavailable, message));
     }
     let scanned = result.iter().map(Result::is_ok).collect();
-    let (mut names, mut complete) = (BTreeSet::new(), true);
-    for (keys, all) in result.into_iter().flatten() {
-        complete &= all;
-        let ours = keys
-            .into_iter()
-            .filter(|key| !key.starts_with(RESERVED_PREFIX));
-        names.extend(ours.filter_map(|key| key.strip_prefix(prefix).map(<[u8]>::to_vec)));
+    let mut names = BTreeSet::new();
+    let mut end = ScanEnd::Complete;
+    for (keys, master_end) in result.into_iter().flatten() {
+        end = end.max(master_end);
+        names.extend(
+            keys.iter()
+                .filter_map(|key| key.strip_prefix(prefix).map(<[u8]>::to_vec)),
+        );
     }
     names.remove(&[][..]);
-    complete &= names.len() <= MAX_LOCKS;
-    Ok((
-        names.into_iter().take(MAX_LOCKS).collect(),
-        complete,
-        scanned,
-    ))
+    if names.len() > MAX_LOCKS {
+        end = end.max(ScanEnd::TooManyMatches);
+    }
+    Ok((names.into_iter().take(MAX_LOCKS).collect(), end, scanned))
 }
 
 async fn scan(
     entry: &Entry,
     filter: KeyFilter,
     pattern: &[u8],
-) -> QueryResult<(Vec<Vec<u8>>, bool)> {
+) -> QueryResult<(Vec<Vec<u8>>, ScanEnd)> {
     let mut connection = entry.connect(REPLY_TIMEOUT).await?;
-    let (mut keys, mut complete) = connection.scan(filter, pattern, MAX_LOCKS).await?;
+    let (mut keys, mut end) = connection.scan(filter, pattern, MAX_LOCKS).await?;
     // A semaphore matches by its name, to which all slots but the first add a suffix.
     if !pattern.ends_with(b"*") || pattern.ends_with(br"\*") {
         let slots = [pattern, b"#slot:[1-9]*"].concat();
-        let (more, all) = connection.scan(filter, &slots, MAX_LOCKS).await?;
+        let (more, slots_end) = connection.scan(filter, &slots, MAX_LOCKS).await?;
         keys.extend(more);
-        complete &= all;
+        end = end.max(slots_end);
     }
-    Ok((keys, complete))
+    Ok((keys, end))
 }

@@ -9,6 +9,7 @@ use quorumlock::{KeyState, MasterStatus, Membership, Status as LockStatus, Verdi
 use super::Snapshot;
 use super::hold_time::HoldTime;
 use super::obstacles::Obstacles;
+use crate::direct::ScanEnd;
 use crate::durations::show;
 use crate::holder::readers;
 use crate::sanitize::redact;
@@ -62,6 +63,9 @@ pub(super) fn details(snapshot: &Snapshot, max_ttl: Duration, obstacles: &Obstac
         let ago = show(max_age);
         text.push_str(&format!("\n  acquired or extended less than {ago} ago"));
     }
+    if snapshot.status.verdict() == Verdict::Free {
+        text.extend(super::pattern_hint(&snapshot.resource).map(|hint| format!("\n  {hint}")));
+    }
     text
 }
 
@@ -91,7 +95,8 @@ fn related_state(status: &LockStatus) -> String {
         ));
     }
     if let Ok(waiters @ 1..) = status.waiters() {
-        text.push_str(&format!("\n  waiters: {waiters}"));
+        let clients = if waiters == 1 { "client" } else { "clients" };
+        text.push_str(&format!("\n  waiters: {waiters} {clients} (a client counts once, however many of its tasks wait)"));
     }
     if let Ok(Some(start)) = status.last_period() {
         text.push_str(&format!(
@@ -148,21 +153,22 @@ fn max_age(status: &LockStatus, max_ttl: Duration) -> Option<Duration> {
     max_ttl.checked_sub(left.max()?)
 }
 
-/// Formats one row per lock, followed by the restart status of masters without an obstacle.
-pub(super) fn table(
-    snapshots: &[Snapshot],
-    complete: bool,
-    certainty: Certainty,
-    obstacles: &Obstacles,
-) -> String {
-    if snapshots.is_empty() {
-        let text = if complete {
-            "no matching locks"
-        } else {
-            "no lock was found, but the scan was incomplete: name the resource, or use a narrower pattern"
-        };
-        return text.to_owned();
+/// A further line that says why a list may lack locks, and how to find them.
+pub(super) fn scan_advice(end: ScanEnd) -> &'static str {
+    match end {
+        ScanEnd::Complete => "",
+        ScanEnd::TooManyMatches => {
+            "\nThe scan was incomplete: too many keys match. Name the resource, or give --matching a narrower pattern."
+        }
+        ScanEnd::TooManyKeys => {
+            "\nThe scan was incomplete: a master has too many keys, whatever the pattern. Name the resource; \
+             `redis-cli --scan --pattern PATTERN` searches all of a master's keys."
+        }
     }
+}
+
+/// Formats one row per lock, followed by the restart status of masters without an obstacle.
+pub(super) fn table(snapshots: &[Snapshot], certainty: Certainty, obstacles: &Obstacles) -> String {
     let heads = [
         "resource", "held on", "left", "for", "fence", "token", "holder",
     ];
@@ -193,8 +199,6 @@ pub(super) fn table(
             "\nThere may be more: {}.",
             super::doubt(certainty)
         ));
-    } else if !complete {
-        text.push_str("\nThere may be more: the scan was incomplete.");
     }
     let masters = snapshots
         .first()

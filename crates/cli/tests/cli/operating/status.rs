@@ -1,6 +1,7 @@
 //! `status` of many locks, of fenced ones, and over time.
 
 use std::io::{BufRead, BufReader};
+use std::ops::Range;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -74,6 +75,53 @@ fn a_lock_is_found_among_many_other_keys() {
     );
     let said = output(on(&fleet), words("status --matching z*"));
     assert!(said.expect(0).out.contains("1 of 1"), "{said:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_pattern_searches_a_large_database_and_says_when_that_is_too_large() {
+    let fleet = Fleet::start(1);
+    let add_keys = |batches: Range<u32>| {
+        let script = "for i = 1, 20000 do redis.call('SET', ARGV[1] .. ':' .. i, 1) end";
+        for batch in batches {
+            fleet[0]
+                .command(&["EVAL", script, "0", &batch.to_string()])
+                .unwrap();
+        }
+    };
+    let ask = |line: &str| output(on(&fleet), words(line));
+
+    add_keys(0..25);
+    for job in 0..20 {
+        ask(&format!("acquire cron:{job} --ttl 10m --max-ttl 10m")).expect(0);
+    }
+    let json = ask("status --matching cron:* --json").expect(0).json();
+    assert_eq!(json["resources"].as_array().unwrap().len(), 20);
+    assert_eq!(json["complete"], true);
+
+    add_keys(25..55);
+    for line in ["status --matching cron:*", "status --prefix none:"] {
+        let said = ask(line);
+        assert!(said.expect(0).out.contains("redis-cli --scan"), "{said:?}");
+        assert!(!said.out.contains("narrower"), "{said:?}");
+    }
+}
+
+#[test]
+fn a_narrower_pattern_is_advised_if_too_many_locks_match() {
+    let fleet = Fleet::start(1);
+    output(on(&fleet), words("acquire k --ttl 1m")).expect(0);
+    let list_after_adding = |prefix: &str| {
+        let script = "for i = 1, 3000 do redis.call('SET', ARGV[1] .. i, 't', 'EX', 600) end";
+        fleet[0].command(&["EVAL", script, "0", prefix]).unwrap();
+        output(on(&fleet), words("status --matching *"))
+    };
+
+    // Records are no locks, so they do not count.
+    let said = list_after_adding("quorumlock:holder:");
+    assert!(!said.expect(0).out.contains("incomplete"), "{said:?}");
+    let said = list_after_adding("job:");
+    assert!(said.expect(0).out.contains("narrower pattern"), "{said:?}");
 }
 
 #[test]
