@@ -5,6 +5,7 @@
 
 #[cfg(feature = "durations")]
 pub use crate::lock::settings;
+pub use crate::master::commands::entry::{Expiry, Removed};
 pub use crate::master::{Reason, layout};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::front_ends::*;

@@ -1,5 +1,6 @@
 //! What each master answered, as errors and releases report it.
 
+use crate::master::commands::entry::Removed;
 use crate::master::{Fault, FaultKind, Holder, Text};
 use crate::quorum::Tally;
 use std::fmt;
@@ -13,8 +14,8 @@ pub struct MasterAnswer {
     answer: Answer,
     /// The conflicting resource, if the master denied an acquisition.
     pub(crate) in_the_way: Option<Arc<[u8]>>,
-    /// The token and holder that a forced release found.
-    pub(crate) removed: Option<Arc<(Vec<u8>, Option<Holder>)>>,
+    /// What a forced release deleted or, if the answer is a failure, may have deleted.
+    pub(crate) removed: Option<Arc<Removed>>,
 }
 
 impl MasterAnswer {
@@ -55,20 +56,29 @@ impl MasterAnswer {
         self.in_the_way.as_deref()
     }
 
-    /// The owner token that a [forced release](crate::Redlock::force_release) deleted on this master.
+    /// The value that a [forced release](crate::Redlock::force_release) deleted on this master:
+    /// an owner token, or whatever other string the key held.
     pub fn removed_token(&self) -> Option<&[u8]> {
-        Some(&self.removed.as_ref()?.0)
+        let removed = self.removed.as_ref()?;
+        self.answer.is_granted().then_some(&removed.value)
     }
 
     /// The holder of the [removed token](Self::removed_token), if this master had its record.
     pub fn removed_holder(&self) -> Option<&Holder> {
-        self.removed.as_ref()?.1.as_ref()
+        self.removed.as_ref()?.holder.as_ref()
     }
 
     /// Alias of [`conflicting_resource`](Self::conflicting_resource).
     #[doc(hidden)]
     pub fn in_the_way(&self) -> Option<&[u8]> {
         self.conflicting_resource()
+    }
+}
+
+impl Removed {
+    /// What a forced release deleted on this master or, if its answer is a failure, may have deleted.
+    pub fn of(master: &MasterAnswer) -> Option<&Self> {
+        master.removed.as_deref()
     }
 }
 

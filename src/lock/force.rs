@@ -3,6 +3,7 @@
 use super::handle::{Redlock, name};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
+use crate::master::commands::entry::{Expiry, Removed};
 use crate::master::{Entry, FaultKind, Keys};
 use crate::quorum::Fence;
 use std::sync::Arc;
@@ -16,9 +17,13 @@ impl Redlock {
     /// for an operator who knows that the holder is gone. `Granted` means deleted, `Denied` no such
     /// key. [`MasterAnswer::removed_holder`] says whose lock it was.
     ///
+    /// **It deletes any string under that key, including application data**, since another library's
+    /// lock can have any value, with or without an expiry. [`MasterAnswer::removed_token`] returns
+    /// the deleted value, also in the [answers of an error](Error::masters).
+    ///
     /// # Errors
     /// - [`ErrorKind::BadInput`]: an invalid resource name.
-    /// - [`ErrorKind::NotALock`]: a master has another type of value there; nothing was deleted.
+    /// - [`ErrorKind::NotALock`]: a master has a value there that is not a string; nothing was deleted.
     /// - [`ErrorKind::Unreachable`]: no quorum answered. Nothing was deleted if a group's replicas
     ///   were already silent; otherwise the key may be gone. The error's text says which.
     ///
@@ -33,11 +38,11 @@ impl Redlock {
         let key = core.key_of(&resource)?;
         core.voters().await?;
 
-        // Read first, so that nothing is deleted if some master has a value that is not a lock.
+        // Read first, so that nothing is deleted if some master has a value that is not a string.
         let targets = (0..core.addresses.len()).map(|master| (master, Arc::clone(&key)));
         let entries = self.read_entries(targets.collect()).await?;
         let answer = |entry: Entry| entry.map_or_else(Answer::Failed, |_| Answer::Unanswered);
-        let mut answers = core.label(entries.into_iter().map(answer).collect());
+        let mut answers = core.label(entries.iter().cloned().map(answer).collect());
 
         let has_fault = |answers: &[MasterAnswer], kind| faults(answers).any(|fault| fault == kind);
         let has_quorum =
@@ -49,6 +54,7 @@ impl Redlock {
             "nothing was deleted"
         } else {
             answers = core.force_release(key).await?;
+            keep_unconfirmed(&mut answers, entries);
             "the key may be gone on any master that the delete has reached"
         };
 
@@ -83,6 +89,22 @@ impl Redlock {
             return Ok(());
         }
         Err(core.error(ErrorKind::Unreachable, &Keys::One(resource), answers))
+    }
+}
+
+/// A master whose reply was lost may have deleted its value, so the earlier read may be the only copy.
+fn keep_unconfirmed(answers: &mut [MasterAnswer], entries: Vec<Entry>) {
+    for (master, entry) in answers.iter_mut().zip(entries) {
+        if let Answer::Failed(fault) = master.answer()
+            && !fault.is_server_answer()
+            && let Ok(Some((value, ttl))) = entry
+        {
+            master.removed = Some(Arc::new(Removed {
+                value,
+                expiry: ttl.map_or(Expiry::Never, Expiry::After),
+                holder: None,
+            }));
+        }
     }
 }
 

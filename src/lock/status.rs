@@ -223,7 +223,7 @@ impl MasterStatus {
         &self.state
     }
 
-    /// Whose key this is, if the lock has a [label](crate::Lock::label).
+    /// Whose key this is, if this master has its holder's record.
     ///
     /// That process need not hold the lock any more. [`Status::holder`] names one that does.
     pub fn holder(&self) -> Option<&Holder> {
@@ -310,7 +310,10 @@ impl Status {
         self.masters.iter().filter_map(MasterStatus::fence).max()
     }
 
-    /// Who holds the lock on a quorum, if it has a [label](crate::Lock::label).
+    /// Who holds the lock on a quorum, if that holder has recorded itself.
+    ///
+    /// A lock with a [label](crate::Lock::label) is recorded at once, and another exclusive lock
+    /// once it has been held for a whole TTL.
     pub fn holder(&self) -> Option<&Holder> {
         let Verdict::Held { token: held, .. } = self.verdict() else {
             return None;

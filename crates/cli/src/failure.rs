@@ -2,6 +2,7 @@
 
 use std::error::Error as _;
 
+use quorumlock::__private::Removed;
 use quorumlock::quorum::MAX_TTL;
 use quorumlock::{Answer, BadInput, Error, ErrorKind, MasterAnswer};
 use serde_json::{Value, json};
@@ -188,7 +189,7 @@ fn classify(error: &Error) -> (&'static str, Exit) {
     }
 }
 
-/// One master's answer: `{index, address, answer, detail}`.
+/// One master's answer: `{index, address, answer, detail}`, and what a forced release has `removed`.
 pub(crate) fn master(master: &MasterAnswer) -> Value {
     let (answer, detail) = match master.answer() {
         Answer::Granted => ("granted", None),
@@ -197,5 +198,9 @@ pub(crate) fn master(master: &MasterAnswer) -> Value {
         Answer::Failed(fault) => ("failed", Some(redact(&fault.to_string()))),
         _ => ("unknown", None),
     };
-    json!({"index": master.index(), "address": master.address(), "answer": answer, "detail": detail})
+    let mut json = json!({"index": master.index(), "address": master.address(), "answer": answer, "detail": detail});
+    if let Some(removed) = Removed::of(master) {
+        json["removed"] = crate::removed::to_json(removed);
+    }
+    json
 }

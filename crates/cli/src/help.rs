@@ -192,10 +192,16 @@ Release a previously acquired lock.
 76 if the lock was already lost. --force deletes it regardless of its owner,
 and says who that was. Of a semaphore, it deletes only the permit in --slot.
 
+--force deletes any string, since another library's lock can have any value. If
+that is not in quorumlock's format, it may have been application data, so it is
+printed in full, with its expiry, as a command that restores it.
+
 With --json: {resource, released}. --force adds holder, if known, and masters,
 where granted means deleted and denied means no such key; released is false if
 no master had it. If masters may have lost the lock, verdict is then unknown,
-and the exit status is that of status.";
+and the exit status is that of status. A master that deleted a value, or failed
+and may have, has removed: {value, ttl_ms, may_be_data}, also in an error. value
+is value_base64 if it is not UTF-8, and ttl_ms is null without an expiry.";
 
 pub(crate) const RELEASE_EXAMPLES: &str = "\
 Examples:
@@ -217,6 +223,10 @@ its lease is still valid. The verdict is one of:
   unknown     a silent, quarantined or undecided master could change the
               verdict (exit status 69)
 
+The holder's pid and host are shown if it has recorded them. This command and a
+labelled lock do so at once, and a program's other exclusive locks once they
+have been held for a whole TTL.
+
 An emptied server looks like a new one. So a master without a restart marker is
 undecided while it is younger than the maximum TTL, but the exit status stays 0.
 
@@ -237,10 +247,11 @@ Beside resources, not_voting lists any masters that cannot vote: [{index,
 address, detail}].
 
 A named resource also shows the permits that are taken, waiting writers, the
-processes in its queue, and the last period that --once-per recorded. With
+clients in its queue, and the last period that --once-per recorded. With
 --json: permits [{slot, token, holder}], waiting_writers, waiters and
 last_period {start, date}. Those that the masters did not reveal are null, and
-named in unreadable.
+named in unreadable. A client, usually a process, counts as one waiter however
+many of its tasks wait.
 
 --watch measures hold times itself, also for holders without a record.
 With --json it prints one value per line, adding held_for_ms and saw_begin
@@ -248,8 +259,10 @@ With --json it prints one value per line, adding held_for_ms and saw_begin
 may be more locks).
 
 With a postgres:// URL, the verdict is free, held or, during the quarantine
-after a restart, unknown. sessions lists the holders: [{pid, application_name}].
-last_period and unreadable are as above.";
+after a restart, unknown. sessions lists the holders: [{pid, application_name,
+client_address}]. pid is the server's process, for pg_terminate_backend. The
+address is null for a Unix socket, or if your role may not see it. last_period
+and unreadable are as above.";
 
 pub(crate) const STATUS_EXAMPLES: &str = "\
 Examples:

@@ -20,6 +20,7 @@ mod names;
 mod process;
 #[cfg(test)]
 mod proptests;
+mod removed;
 mod render;
 mod run;
 mod sanitize;
@@ -114,7 +115,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
             })),
         Action::Release(args) => runtime
             .block_on(session::run_read_only(&settings, async |redlock| {
-                commands::release::release(redlock, &args).await
+                commands::release::release(redlock, &settings, &args).await
             })),
         Action::RaiseFence(args) => runtime
             .block_on(session::run_read_only(&settings, async |redlock| {

@@ -107,32 +107,64 @@ pub(crate) fn parse_existing(reply: Option<Value>) -> Result<Vec<usize>, Fault> 
 }
 
 /// Deletes a lock and its holder record. It reads both first, since the lock may have changed hands.
-pub(crate) fn remove(key: &[u8]) -> [Cmd; 4] {
+pub(crate) fn remove(key: &[u8]) -> [Cmd; 5] {
     let record = holder_record_of(key);
     [
         ask(&[b"GET", &record]),
         ask(&[b"GET", key]),
+        ask(&[b"PTTL", key]),
         ask(&[b"DEL", key]),
         ask(&[b"DEL", &record]),
     ]
 }
 
-/// The token that a key held, and its holder.
-type Removed = Option<(Vec<u8>, Option<Holder>)>;
+/// What a key held when a forced release last read it.
+#[derive(Debug)]
+pub struct Removed {
+    /// A lock's token, or any other string.
+    pub value: Vec<u8>,
+    /// When it would have expired.
+    pub expiry: Expiry,
+    /// The holder, if a record named this value.
+    pub holder: Option<Holder>,
+}
+
+/// The expiry of a [`Removed`] value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expiry {
+    /// It had this much time left.
+    After(Duration),
+    /// It had none.
+    Never,
+    /// The master did not reveal it.
+    Unknown,
+}
 
 /// Parses the replies to [`remove`]: whether the key was deleted, and what it held.
 pub(crate) fn parse_removal(
     mut replies: impl Iterator<Item = Value>,
-) -> Result<(bool, Removed), Fault> {
+) -> Result<(bool, Option<Removed>), Fault> {
     let mut text = || match replies.next() {
         Some(Value::BulkString(bytes)) => Some(bytes),
         _ => None,
     };
     let record = text();
-    let token = text();
-    let holder = record.and_then(|record| Holder::parse(&record, token.as_ref()?));
+    let value = text();
+    let expiry = match replies.next() {
+        Some(Value::Int(-1)) => Expiry::Never,
+        Some(Value::Int(millis @ 0..)) => {
+            Expiry::After(Duration::from_millis(millis.unsigned_abs()))
+        }
+        _ => Expiry::Unknown,
+    };
+
+    let removed = value.map(|value| Removed {
+        holder: record.and_then(|record| Holder::parse(&record, &value)),
+        value,
+        expiry,
+    });
     match into_result(replies.next())? {
-        Value::Int(deleted) => Ok((deleted != 0, token.map(|token| (token, holder)))),
+        Value::Int(deleted) => Ok((deleted != 0, removed)),
         _ => Err(unexpected("DEL")),
     }
 }

@@ -1,104 +1,126 @@
 //! `quorumlock release`: deletes a lock by its owner token, or by force.
 
-use quorumlock::quorum::{Certainty, Readers, slot_name};
-use quorumlock::{Answer as Reply, Holder, MasterAnswer, Redlock, Released};
+use quorumlock::quorum::{Certainty, slot_name};
+use quorumlock::{Answer as Reply, MasterAnswer, Redlock, Released};
 use serde_json::{Map, Value, json};
 
 use super::slot::{check_other_slots, other_taken_slots};
 use super::status;
 use crate::args::Release;
+use crate::exit::Exit;
 use crate::failure::{Failure, master};
-use crate::render::Answer;
-use crate::{holder, names, settings};
+use crate::render::{self, Answer};
+use crate::settings::{self, Settings};
+use crate::{holder, names, removed};
 
-pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer, Failure> {
-    let base_name = settings::resource(args.resource.name())?;
-    // Slot 0, the default, is the name itself, so this covers plain locks too.
-    let resource = slot_name(&base_name, args.slot);
-    let mut json = Map::new();
-    names::put(&mut json, "resource", &resource);
-    let (mut deleted, mut note) = (true, String::new());
-    let mut certainty = Certainty::Certain;
-    if let Some(token) = &args.token {
-        let released = redlock.release(&resource, token).await;
-        if released.map_err(Failure::for_existing_lock)? == Released::NoLongerOurs {
-            check_other_slots(redlock, &base_name, args.slot, token).await?;
-            let name = names::show(&resource);
-            return Err(Failure::lost(format!(
-                "the lock on \"{name}\" is not held with this token; nothing was released"
-            )));
-        }
-    } else {
-        let answers = redlock.force_release(&resource).await;
-        let answers = answers.map_err(Failure::for_existing_lock)?;
-        deleted = answers
-            .iter()
-            .any(|answer| matches!(answer.answer(), Reply::Granted));
-        let others = other_taken_slots(redlock, &base_name, args.slot).await;
-        if !deleted {
-            let lacking = answers
-                .iter()
-                .filter(|it| matches!(it.answer(), Reply::Denied));
-            let lacking = lacking.map(MasterAnswer::index).collect();
-            certainty = redlock.certainty_of_absence(lacking).await?;
-        }
-        let is_unknown = certainty != Certainty::Certain;
-        json.extend(is_unknown.then(|| ("verdict".to_owned(), json!("unknown"))));
-        note = match removed(&answers) {
-            Some((_, Some(holder))) => {
-                json.insert("holder".to_owned(), holder::to_json(holder));
-                format!("removed the lock of {holder}")
-            }
-            Some((token, None)) => format!("removed the lock of {}", unnamed(token)),
-            None if deleted => "removed the lock of an unknown holder".to_owned(),
-            None if is_unknown => format!(
-                "no key was found, but it is unknown whether \"{}\" is locked: {}",
-                names::show(&resource),
-                status::doubt(certainty)
-            ),
-            None if !others.is_empty() => format!(
-                "slot {} of \"{}\" was free",
-                args.slot,
-                names::show(&base_name)
-            ),
-            None => format!("\"{}\" was not locked", names::show(&resource)),
-        };
-        if !others.is_empty() {
-            let options = Vec::from_iter(others.iter().map(|slot| format!("--slot {slot}")));
-            note += &format!(
-                "; other permits are taken, and are released one at a time: {}",
-                options.join(", ")
-            );
-        }
-        json.insert("masters".to_owned(), answers.iter().map(master).collect());
+pub(crate) async fn release(
+    redlock: &Redlock,
+    settings: &Settings,
+    args: &Release,
+) -> Result<Answer, Failure> {
+    let name = settings::resource(args.resource.name())?;
+    match &args.token {
+        Some(token) => by_token(redlock, &name, args.slot, token).await,
+        None => by_force(redlock, settings, &name, args.slot).await,
     }
-    json.insert("released".to_owned(), json!(deleted));
+}
+
+async fn by_token(
+    redlock: &Redlock,
+    name: &[u8],
+    slot: usize,
+    token: &str,
+) -> Result<Answer, Failure> {
+    // Slot 0, the default, is the name itself, so this covers plain locks too.
+    let resource = slot_name(name, slot);
+    let released = redlock.release(&resource, token).await;
+    if released.map_err(Failure::for_existing_lock)? == Released::NoLongerOurs {
+        check_other_slots(redlock, name, slot, token).await?;
+        return Err(Failure::lost(format!(
+            "the lock on \"{}\" is not held with this token; nothing was released",
+            names::show(&resource)
+        )));
+    }
+
     Ok(Answer {
-        text: String::new(),
+        json: Some(to_json(&resource, true)),
+        ..Answer::only(Exit::Done)
+    })
+}
+
+async fn by_force(
+    redlock: &Redlock,
+    settings: &Settings,
+    name: &[u8],
+    slot: usize,
+) -> Result<Answer, Failure> {
+    let resource = slot_name(name, slot);
+    let key = [settings.prefix().unwrap_or_default(), &resource].concat();
+    let answers = redlock.force_release(&resource).await.map_err(|error| {
+        // A minority may have deleted data. That is kept out of the message, which gets redacted.
+        render::err(&removed::undo(&key, error.masters()).unwrap_or_default());
+        Failure::for_existing_lock(error)
+    })?;
+
+    let deleted = answers.iter().any(removed::is_deleted);
+    let others = other_taken_slots(redlock, name, slot).await;
+    let certainty = if deleted {
+        Certainty::Certain
+    } else {
+        let lacking = answers
+            .iter()
+            .filter(|master| matches!(master.answer(), Reply::Denied));
+        let lacking = lacking.map(MasterAnswer::index).collect();
+        redlock.certainty_of_absence(lacking).await?
+    };
+    let is_unknown = certainty != Certainty::Certain;
+
+    let locks = removed::locks(&answers);
+    let shown = names::show(&resource);
+    let mut note = if !locks.is_empty() {
+        let holders = Vec::from_iter(locks.iter().copied().map(removed::holder_of));
+        format!("removed the lock of {}", holders.join(", and keys of "))
+    } else if deleted {
+        format!("deleted the key of \"{shown}\"")
+    } else if is_unknown {
+        let doubt = status::doubt(certainty);
+        format!("no key was found, but it is unknown whether \"{shown}\" is locked: {doubt}")
+    } else if !others.is_empty() {
+        format!("slot {slot} of \"{}\" was free", names::show(name))
+    } else {
+        format!("\"{shown}\" was not locked")
+    };
+
+    if !others.is_empty() {
+        let options = Vec::from_iter(others.iter().map(|slot| format!("--slot {slot}")));
+        note += &format!(
+            "; other permits are taken, and are released one at a time: {}",
+            options.join(", ")
+        );
+    } else if !deleted {
+        note.extend(status::pattern_hint(name).map(|hint| format!(" {hint}")));
+    }
+    note.extend(removed::undo(&key, &answers).map(|undo| format!("\n{undo}")));
+
+    let mut json = to_json(&resource, deleted);
+    json["masters"] = answers.iter().map(master).collect();
+    if is_unknown {
+        json["verdict"] = json!("unknown");
+    }
+    if let Some(holder) = locks.first().and_then(|lock| lock.holder.as_ref()) {
+        json["holder"] = holder::to_json(holder);
+    }
+
+    Ok(Answer {
         note,
-        json: Some(Value::Object(json)),
+        json: Some(json),
         ..Answer::only(status::exit(certainty))
     })
 }
 
-/// Describes a holder without a record by the value of its key.
-fn unnamed(value: &[u8]) -> String {
-    match Readers::parse(value) {
-        Some(list) => holder::readers(list.tokens().len()),
-        None => format!("an unnamed holder, token {}", names::show(value)),
-    }
-}
-
-/// The token that the most masters deleted, and its holder.
-fn removed(answers: &[MasterAnswer]) -> Option<(&[u8], Option<&Holder>)> {
-    let with = |token| {
-        answers
-            .iter()
-            .filter(move |answer| answer.removed_token() == Some(token))
-    };
-    let token = answers
-        .iter()
-        .filter_map(MasterAnswer::removed_token)
-        .max_by_key(|token| with(*token).count())?;
-    Some((token, with(token).find_map(MasterAnswer::removed_holder)))
+fn to_json(resource: &[u8], released: bool) -> Value {
+    let mut json = Map::new();
+    names::put(&mut json, "resource", resource);
+    json.insert("released".to_owned(), json!(released));
+    Value::Object(json)
 }

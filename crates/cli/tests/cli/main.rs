@@ -17,6 +17,7 @@ mod compatibility;
 mod config;
 mod documents;
 mod flock;
+mod force;
 mod groups;
 mod help;
 mod holders;

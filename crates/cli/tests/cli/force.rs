@@ -1,0 +1,178 @@
+//! `release --force` reports all that it deletes, in enough detail to restore data.
+
+use std::fs::{self, File};
+use std::process::Command;
+
+use quorumlock_masters::{Fault, Fleet, ScriptedMaster, Server};
+use serde_json::json;
+
+use crate::support::{Said, on, on_urls, output, words};
+
+const CART: &str = r#"{"cart":[1,2]}"#;
+const TOKEN: &str = "00112233445546778899aabbccddeeff";
+const WARNING: &str = "may have been application data";
+
+/// Gives redis-cli the command that was printed for this server.
+fn undo(said: &Said, server: &Server) {
+    assert!(said.err.contains(WARNING), "{said:?}");
+    let address = format!("({})", server.address());
+    let line = said.err.lines().find(|line| line.contains(&address));
+    let (_, command) = line.unwrap().split_once(": ").unwrap();
+
+    let input = server.folder().join("undo");
+    fs::write(&input, command).unwrap();
+    let mut cli = Command::new("redis-cli");
+    cli.args(["-u", &server.url()])
+        .stdin(File::open(input).unwrap());
+    assert_eq!(cli.output().unwrap().stdout, b"OK\n", "{command}");
+}
+
+#[test]
+fn the_text_restores_any_value_with_its_expiry() {
+    let fleet = Fleet::start(3);
+    let every_byte = Vec::from_iter(0..=u8::MAX);
+    for value in [
+        CART.as_bytes(),
+        b"",
+        "caf\u{e9} au lait".as_bytes(),
+        b"it's $(id) \\",
+        b"https://user:word@example.com",
+        b"00112233-4455-4677-8899-aabbccddeeff",
+        b"quorumlock:notes",
+        &every_byte,
+    ] {
+        for server in &fleet[..2] {
+            server
+                .command(&[b"SET", &b"app:user:7"[..], value])
+                .unwrap();
+        }
+        fleet[1].command(&words("EXPIRE app:user:7 900")).unwrap();
+
+        let said = output(on(&fleet), words("release user:7 --force --prefix app:"));
+        assert!(!said.expect(0).err.contains("the lock of"), "{said:?}");
+        assert!(!said.err.contains(['$', '`']), "{said:?}");
+        for server in &fleet[..2] {
+            undo(&said, server);
+            assert_eq!(server.get("app:user:7").unwrap(), value);
+        }
+        assert_eq!(fleet[0].pttl("app:user:7"), None);
+        let left = fleet[1].pttl("app:user:7").unwrap();
+        assert!((800..=900).contains(&left.as_secs()), "{left:?}");
+    }
+}
+
+#[test]
+fn the_json_has_each_value_with_its_expiry() {
+    let fleet = Fleet::start(5);
+    fleet[0].command(&["SET", "k", CART, "EX", "900"]).unwrap();
+    fleet[1].command(&[&b"SET"[..], b"k", b"\xff"]).unwrap();
+    fleet[2].command(&["SET", "k", TOKEN]).unwrap();
+    fleet[3].command(&["SET", "k", TOKEN, "EX", "900"]).unwrap();
+
+    let json = output(on(&fleet), words("release k --force --json"))
+        .expect(0)
+        .json();
+    let removed = |master: usize| &json["masters"][master]["removed"];
+    assert_eq!(removed(0)["value"], CART);
+    assert!((800_000..=900_000).contains(&removed(0)["ttl_ms"].as_u64().unwrap()));
+    assert_eq!(
+        *removed(1),
+        json!({"value_base64": "/w==", "ttl_ms": null, "may_be_data": true})
+    );
+    for (master, may_be_data) in [(0, true), (2, true), (3, false)] {
+        assert_eq!(removed(master)["may_be_data"], may_be_data, "{json}");
+    }
+    assert!(removed(4).is_null(), "{json}");
+}
+
+#[test]
+fn values_on_a_minority_are_reported_beside_the_lock() {
+    let fleet = Fleet::start(5);
+    fleet[0].command(&["SET", "k", TOKEN, "EX", "900"]).unwrap();
+    fleet[1].command(&["SET", "k", CART]).unwrap();
+    output(on(&fleet), words("acquire k --ttl 1m")).expect(0);
+
+    let said = output(on(&fleet), words("release k --force"));
+    assert!(
+        said.expect(0).err.starts_with("removed the lock of pid"),
+        "{said:?}"
+    );
+    assert!(
+        said.err.contains(TOKEN) && said.err.contains(CART),
+        "{said:?}"
+    );
+    assert_eq!(said.err.matches("SET").count(), 1, "{said:?}");
+    undo(&said, &fleet[1]);
+}
+
+#[test]
+fn our_own_locks_are_not_called_data() {
+    let fleet = Fleet::start(3);
+    for kind in ["", "--fenced", "--shared", "--permits 1"] {
+        output(on(&fleet), words(&format!("acquire k --ttl 1m {kind}"))).expect(0);
+        fleet[0].command(&words("DEL quorumlock:holder:k")).unwrap();
+
+        let said = output(on(&fleet), words("release k --force"));
+        assert!(
+            said.expect(0).err.starts_with("removed the lock of"),
+            "{said:?}"
+        );
+        for wrong in [WARNING, "keys of", "unnamed"] {
+            assert!(!said.err.contains(wrong), "{said:?}");
+        }
+    }
+}
+
+#[test]
+fn data_is_reported_although_no_quorum_answers() {
+    let fleet = Fleet::start(3);
+    let value = "https://user:word@example.com";
+    fleet[0].command(&["SET", "k", value]).unwrap();
+    fleet[1..].iter().for_each(Server::kill);
+
+    let said = output(on(&fleet), words("release k --force"));
+    undo(said.expect(69), &fleet[0]);
+    let said = output(on(&fleet), words("release k --force --json"));
+    let json = said.expect(69).json();
+    assert_eq!(json["error"]["masters"][0]["removed"]["value"], value);
+}
+
+#[test]
+fn data_is_reported_if_the_reply_is_lost_but_not_if_the_delete_is_refused() {
+    for (fault, is_deleted) in [
+        (Fault::HalfThenCut, true),
+        (Fault::error("NOPERM no"), false),
+    ] {
+        let master = ScriptedMaster::start();
+        master.with_store(|store| store.set(b"k", CART.as_bytes(), None));
+        master.reply_to("DEL", fault);
+
+        let said = output(on_urls(&[master.url()]), words("release k --force"));
+        assert_eq!(master.exists("k"), !is_deleted, "{said:?}");
+        for text in [CART, "delete unconfirmed"] {
+            assert_eq!(said.expect(69).err.contains(text), is_deleted, "{said:?}");
+        }
+    }
+}
+
+#[test]
+fn a_name_with_wildcards_gets_a_hint_unless_it_is_locked() {
+    let fleet = Fleet::start(1);
+    for name in ["user:7", "web[1]"] {
+        output(on(&fleet), ["acquire", name, "--ttl", "1m"]).expect(0);
+    }
+
+    for (name, has_hint) in [
+        ("user:*", true),
+        ("user:?", true),
+        ("user:8", false),
+        ("web[1]", false),
+    ] {
+        let status = output(on(&fleet), ["status", name]);
+        let release = output(on(&fleet), ["release", name, "--force"]);
+        for text in [&status.expect(0).out, &release.expect(0).err] {
+            assert_eq!(text.contains("status --matching"), has_hint, "{text}");
+        }
+    }
+    assert!(fleet[0].exists("user:7"));
+}
