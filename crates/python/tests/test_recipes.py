@@ -324,7 +324,7 @@ def test_async_django_view_returns_its_pooled_connection(program, database, char
             began.set()
             may_end.wait()
 
-        exec({snippet("sync_to_async")!r})
+        exec({snippet("sync_to_async(redlock")!r})
 
         async def view(request, payment):
             views.append(asyncio.current_task())
@@ -371,7 +371,7 @@ def test_async_django_view_gives_up_behind_a_holder(memory):
         return memory.lock(name, wait=wait / 100)
 
     names = dict(transaction=mock.Mock(), sync_to_async=sync_to_async, redlock=mock.Mock(lock=lock))
-    exec(snippet("sync_to_async"), names)
+    exec(snippet("sync_to_async(redlock"), names)
     with memory.lock("payment"), pytest.raises(quorumlock.LockHeld):
         asyncio.run(names["pay"](None, "payment"))
 

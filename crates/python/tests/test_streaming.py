@@ -13,6 +13,7 @@ import flask
 import pytest
 from fastapi.responses import JSONResponse, StreamingResponse
 
+import quorumlock
 import servers
 
 PAGE = (Path(__file__).parents[3] / "docs/frameworks.md").read_text()
@@ -101,12 +102,15 @@ APPS = {
     "django-asgi": (UVICORN, "MIDDLEWARE = []" + DJANGO_ASGI),
     "django-asgi-middleware": (UVICORN, "MIDDLEWARE = ['web.synchronous']" + DJANGO_ASGI),
 }
-WIDE = {"fastapi-sync", "fastapi-oldest", "django-asgi-middleware"}
+WIDE = {"fastapi-sync", "fastapi-oldest", "fastapi-middleware-oldest", "django-asgi-middleware"}
 
 
 @contextlib.contextmanager
 def serving(folder, server, code):
-    """Yields a function that starts a turn in a chat, and returns the response."""
+    """Yields a function that starts a turn in a chat, and returns the response.
+
+    Its attribute `server` is the server's process.
+    """
     (folder / "web.py").write_text(code)
     options, ready = server
 
@@ -119,7 +123,8 @@ def serving(folder, server, code):
             return stack.enter_context(connection.getresponse())
 
         command = [sys.executable, "-m", *options.format(listener.fileno()).split()]
-        with servers.process(command, ready, cwd=folder, pass_fds=[listener.fileno()]):
+        with servers.process(command, ready, cwd=folder, pass_fds=[listener.fileno()]) as process:
+            turn.server = process
             yield turn
 
 
@@ -159,6 +164,85 @@ def test_recipe_holds_the_lock_for_as_long_as_the_stream(fleet, older, key, tmp_
         assert set(last.read().split()) <= {b"word"}
         fleet.wait_for_no_key(f"chat:{finished}")
         assert (tmp_path / f"{finished}.held").exists()
+
+
+# A chat saves on a thread, when the test asks or at its end. A save lasts until the test ends it.
+SAVING = """
+import contextlib
+from asgiref.sync import sync_to_async
+
+@sync_to_async
+def save(chat):
+    pathlib.Path(f"{chat}.saving").touch()
+    while not pathlib.Path(f"{chat}.finish").exists():
+        time.sleep(0.02)
+    record_end(chat)
+
+async def answer(chat):
+    try:
+        yield "word\\n"
+        while chat != SHORT:
+            if pathlib.Path(f"{chat}.save").exists():
+                await save(chat)
+            yield "word\\n"
+            await asyncio.sleep(0.02)
+    finally:
+        if chat == IN_FINALLY:
+            await asyncio.sleep(0)
+            await save(chat)
+
+@contextlib.asynccontextmanager
+async def slow_to_release(name, lock=redlock.lock, **options):
+    async with lock(name, **options):
+        yield
+        await asyncio.sleep(0.2)
+
+redlock.lock = slow_to_release
+"""
+ASYNC_APPS = {name: app for name, (server, app) in APPS.items() if server == UVICORN}
+del ASYNC_APPS["fastapi-sync"]
+ASYNC_APPS["fastapi-middleware-oldest"] = FASTAPI + FASTAPI_MIDDLEWARE
+
+
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=[pytest.mark.wide] * (name in WIDE)) for name in ASYNC_APPS],
+)
+def test_next_turn_begins_once_the_last_is_saved(fleet, redlock, older, key, tmp_path, name):
+    short, between_chunks, in_finally = (int(key[:12], 16) + number for number in range(3))
+    code = older("fastapi", "0.100.0") if name.endswith("oldest") else ""
+    code += HEAD.format(urls=fleet.urls) + ASYNC_APPS[name] + SAVING
+    code += f"SHORT, IN_FINALLY = {short}, {in_finally}"
+
+    def wait_until_saving(chat):
+        servers.wait_until((tmp_path / f"{chat}.saving").exists, "the save")
+
+    def assert_rival_waits_for_the_save(chat):
+        with pytest.raises(quorumlock.LockHeld), redlock.lock(f"chat:{chat}", wait=1):
+            pass
+
+        (tmp_path / f"{chat}.finish").touch()
+        with redlock.lock(f"chat:{chat}", wait=20):
+            assert (tmp_path / f"{chat}.held").exists()
+
+    with serving(tmp_path, UVICORN, code) as turn:
+        # A client that has read the whole answer is not refused its next turn.
+        for _ in range(2):
+            response = turn(short)
+            assert (response.status, response.read()) == (200, b"word\n")
+
+        # A hang-up does not release while a thread writes.
+        with turn(between_chunks):
+            (tmp_path / f"{between_chunks}.save").touch()
+            wait_until_saving(between_chunks)
+        assert_rival_waits_for_the_save(between_chunks)
+
+        # Nor does it cancel the generator's cleanup, which a shutdown waits for too.
+        with turn(in_finally) as response:
+            assert response.readline() == b"word\n"
+        wait_until_saving(in_finally)
+        turn.server.terminate()
+        assert_rival_waits_for_the_save(in_finally)
 
 
 def test_error_for_a_generator_names_the_recipes(memory):
@@ -210,6 +294,17 @@ def test_each_function_that_returns_a_stream_is_warned_of_once(memory, caplog):
                 memory.lock("k")(view)()
 
     assert warned_of(caplog) == ["plain", "awaited", "threaded", *(it.__name__ for it in views)]
+
+
+def test_server_sent_events_are_warned_of(memory, caplog):
+    class EventSourceResponse:
+        __module__ = "sse_starlette.sse"
+
+    def events():
+        return EventSourceResponse()
+
+    memory.locked("k")(events)()
+    assert warned_of(caplog) == ["events"]
 
 
 def test_other_results_cause_no_warning(memory, caplog):

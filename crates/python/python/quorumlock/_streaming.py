@@ -15,6 +15,7 @@ RECIPES = 'see "Streamed responses" in docs/frameworks.md'
 
 _ALWAYS_STREAMED = {
     ("starlette.responses", "StreamingResponse"),
+    ("sse_starlette.sse", "EventSourceResponse"),
     ("django.http.response", "StreamingHttpResponse"),
 }
 _FLASK_RESPONSE = ("werkzeug.wrappers.response", "Response")
