@@ -38,7 +38,7 @@ const STOLEN_TTL_MS: u64 = 3_600_000;
 ///
 /// # async fn test() -> Result<(), Box<dyn std::error::Error>> {
 /// let masters = Redlock::in_memory(3).await?;
-/// let work = masters.lock("nightly").while_held(|_held| async {
+/// let work = masters.lock("nightly").while_held(async |_held| {
 ///     // Another client takes the lock, so the work is cancelled at its next await.
 ///     masters.steal("nightly")?;
 ///     std::future::pending::<Result<(), quorumlock::Error>>().await

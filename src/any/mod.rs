@@ -10,7 +10,7 @@
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let urls = std::env::var("LOCKS")?;
 //!     let locks = Locks::connect(urls.parse::<quorumlock::config::MasterList>()?).await?;
-//!     let total = locks.lock("report").while_held(|held| async move { held.token().len() }).await?;
+//!     let total = locks.lock("report").while_held(async |held| held.token().len()).await?;
 //!     assert_eq!(total, 32);
 //!     Ok(())
 //! }

@@ -26,6 +26,8 @@ impl Lock {
     }
 
     /// Sets the maximum time to wait for the lock; zero tries once.
+    ///
+    /// This locks nothing yet: it returns the request, to [`acquire`](Self::acquire) or run.
     pub fn wait(self, at_most: Duration) -> Self {
         each!(self, lock => lock.wait(at_most))
     }
@@ -75,6 +77,8 @@ impl Lock {
 
     /// Waits for the lock and returns its guard.
     ///
+    /// Bind the guard to a name, such as `_guard`. `let _ = …` releases it at once.
+    ///
     /// # Errors
     /// As [`Lock::acquire`](crate::Lock::acquire) of its backend.
     ///
@@ -90,6 +94,8 @@ impl Lock {
 
     /// Tries once, without waiting for a holder.
     ///
+    /// Match on `Ok(_guard)`. `if lock.try_acquire().await.is_ok()` releases before its body runs.
+    ///
     /// # Errors
     /// As [`Lock::try_acquire`](crate::Lock::try_acquire) of its backend.
     ///
@@ -104,6 +110,10 @@ impl Lock {
     }
 
     /// Acquires the lock, runs the work under it, and releases.
+    ///
+    /// The work's own error is inside the `Ok`, so `if let Err(…)` misses it. Check both, as with `??`.
+    ///
+    /// A task or thread that the work spawns [can outlive the lock](crate::Lock::while_held).
     ///
     /// # Errors
     /// As [`Lock::while_held`](crate::Lock::while_held).
@@ -123,6 +133,8 @@ impl Lock {
     }
 
     /// As [`while_held`](Self::while_held), but keeps the output of work that finished although the lock was lost.
+    ///
+    /// A task or thread that the work spawns [can outlive the lock](crate::Lock::while_held).
     ///
     /// # Errors
     /// As [`Lock::run`](crate::Lock::run).
@@ -163,6 +175,8 @@ impl Lock {
 
     /// As [`while_held`](Self::while_held), but skips work that was completed in this `period`.
     ///
+    /// Any `Ok` records the period, even `Ok(Err(_))`, so flatten a nested result inside the work.
+    ///
     /// # Errors
     /// As [`Lock::while_held_once`](crate::Lock::while_held_once) of its backend.
     ///
@@ -191,6 +205,8 @@ impl Lock {
     }
 
     /// As [`try_run`](Self::try_run), but skips work that was completed in this `period`.
+    ///
+    /// Any `Ok` records the period, even `Ok(Err(_))`, so flatten a nested result inside the work.
     ///
     /// # Errors
     /// As [`Lock::run_once`](crate::Lock::run_once) of its backend.

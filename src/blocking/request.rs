@@ -26,6 +26,8 @@ impl Lock {
     }
 
     /// As [`Lock::wait`](crate::Lock::wait).
+    ///
+    /// This locks nothing yet: it returns the request, to [`acquire`](Self::acquire) or run.
     pub fn wait(self, at_most: Duration) -> Self {
         self.map(|lock| lock.wait(at_most))
     }
@@ -72,6 +74,8 @@ impl Lock {
 
     /// Blocks until the lock is acquired, as [`Lock::acquire`](crate::Lock::acquire).
     ///
+    /// Bind the guard to a name, such as `_guard`. `let _ = …` releases it at once.
+    ///
     /// # Errors
     /// The same as for the async method.
     pub fn acquire(self) -> Result<Guard, Error> {
@@ -81,6 +85,8 @@ impl Lock {
 
     /// Tries once, as [`Lock::try_acquire`](crate::Lock::try_acquire).
     ///
+    /// Match on `Ok(_guard)`. `if lock.try_acquire().is_ok()` releases before its body runs.
+    ///
     /// # Errors
     /// The same as for the async method.
     pub fn try_acquire(self) -> Result<Guard, Error> {
@@ -89,6 +95,8 @@ impl Lock {
     }
 
     /// As [`run`](Self::run), with a plain [`Error`]; see [`Lock::while_held`](crate::Lock::while_held).
+    ///
+    /// The work's own error is inside the `Ok`, so `if let Err(…)` misses it. Check both, as with `??`.
     ///
     /// # Errors
     /// The same as for the async method.
@@ -136,6 +144,8 @@ impl Lock {
     /// As [`while_held`](Self::while_held), once per period; see
     /// [`Lock::while_held_once`](crate::Lock::while_held_once).
     ///
+    /// Any `Ok` records the period, even `Ok(Err(_))`, so flatten a nested result inside the work.
+    ///
     /// # Errors
     /// The same as for the async method.
     pub fn while_held_once<F, T, E>(
@@ -155,6 +165,8 @@ impl Lock {
     }
 
     /// As [`try_run`](Self::try_run), once per period; see [`Lock::run_once`](crate::Lock::run_once).
+    ///
+    /// Any `Ok` records the period, even `Ok(Err(_))`, so flatten a nested result inside the work.
     ///
     /// # Errors
     /// The same as for the async method.

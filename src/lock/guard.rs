@@ -159,6 +159,8 @@ impl Guard {
 
     /// Returns a read-only view to pass to the work that runs under the lock.
     ///
+    /// The view does not keep the lock. Give the guard itself to work on another task or thread.
+    ///
     /// For an [owner](crate::Owner)'s guards, the view reflects the lock that they share.
     ///
     /// # Examples

@@ -86,7 +86,7 @@ impl Redlock {
     /// # use std::time::Duration;
     /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
     /// let lock = redlock.lock("order:7").wait(Duration::from_secs(5));
-    /// lock.while_held(|_held| async { println!("one at a time") }).await?;
+    /// lock.while_held(async |_held| println!("one at a time")).await?;
     /// # Ok(()) }
     /// ```
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
@@ -120,6 +120,9 @@ impl Redlock {
     /// Call it before the process exits. Keys not deleted within `at_most` may remain until they
     /// expire. Existing guards stay valid and still release on drop.
     ///
+    /// **First end the tasks that hold locks**: await them, after aborting any that would not finish.
+    /// Otherwise they release after this call, and the exit can leave their locks until the TTL.
+    ///
     /// It neither waits for nor counts a SET that was unanswered when its connection was replaced. If that
     /// arrives after the process has exited, or over three seconds after the last handle was dropped, its
     /// key stays on that master until it expires.
@@ -130,7 +133,8 @@ impl Redlock {
     /// # Examples
     /// ```no_run
     /// # use std::time::Duration;
-    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// # async fn example(redlock: quorumlock::Redlock, mut tasks: tokio::task::JoinSet<()>) -> anyhow::Result<()> {
+    /// tasks.shutdown().await;
     /// redlock.close(Duration::from_secs(1)).await;
     /// # Ok(()) }
     /// ```

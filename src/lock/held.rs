@@ -102,20 +102,21 @@ impl Held {
 
     /// Waits until the lock is lost (`Some`) or released (`None`).
     ///
-    /// A spawned task should stop on this: if its parent is cancelled, the lock is released, not lost.
+    /// Use it to stop a task that only accompanies the work. **The release does not wait for that task**,
+    /// so one that needs the lock must [hold it itself](crate::Lock::while_held).
     ///
     /// # Cancel safety
     /// Cancel safe: a later call still reports the end.
     ///
     /// # Examples
     /// ```no_run
-    /// # async fn upload() {}
+    /// # async fn show_progress() {}
     /// # fn example(held: quorumlock::Held) {
     /// tokio::spawn(async move {
     ///     tokio::select! {
     ///         biased;
     ///         _ = held.ended() => {}
-    ///         () = upload() => {}
+    ///         () = show_progress() => {}
     ///     }
     /// });
     /// # }

@@ -71,6 +71,9 @@ impl Lock {
     /// As [`while_held`](Self::while_held), but returns `None` without running the work if this
     /// `period` or a later one is recorded. Work that returns `Ok` records its period.
     ///
+    /// **`Ok(Err(_))` records it too**, and that is what `timeout` and `spawn` return for a failed job.
+    /// Flatten their result inside the work, as in the example.
+    ///
     /// Only the last period is stored, so `None` does not prove that an earlier one ran: once this
     /// hour's job has succeeded, a retry of last hour's failed job is skipped too. To catch up on
     /// periods out of order, give each its own resource name.
@@ -83,7 +86,8 @@ impl Lock {
     /// [`Guard::begin_period`]. The inner one is the work's, and may be of any type.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the work and releases in the background, like a failure.
+    /// Dropping the future drops the work and releases in the background, like a failure. A task or
+    /// thread that the work has spawned [goes on](Self::while_held).
     ///
     /// # Examples
     /// ```no_run
@@ -91,7 +95,8 @@ impl Lock {
     /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
     /// use std::time::Duration;
     /// let today = quorumlock::Period::current(Duration::from_secs(86_400), Duration::ZERO)?;
-    /// let run = redlock.lock("nightly").while_held_once(today, |_held| backup()).await??;
+    /// let job = async |_held| tokio::time::timeout(Duration::from_secs(600), backup()).await?;
+    /// let run = redlock.lock("nightly").while_held_once(today, job).await??;
     /// if run.is_none() {
     ///     println!("already done today");
     /// }
@@ -114,12 +119,15 @@ impl Lock {
     /// As [`while_held_once`](Self::while_held_once), but converts the lock's error to the work's
     /// error type, as [`try_run`](Self::try_run) does.
     ///
+    /// Any `Ok` records the period, even `Ok(Err(_))`, so flatten a nested result inside the work.
+    ///
     /// # Errors
     /// As [`try_run`](Self::try_run). [`RunError::NotAcquired`] also carries the errors of
     /// [`Guard::begin_period`].
     ///
     /// # Cancel safety
-    /// Dropping the future drops the work and releases in the background, like a failure.
+    /// Dropping the future drops the work and releases in the background, like a failure. A task or
+    /// thread that the work has spawned [goes on](Self::while_held).
     pub async fn run_once<F, Fut, T, E>(
         self,
         period: Period,

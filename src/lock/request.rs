@@ -64,6 +64,8 @@ impl Lock {
 
     /// Waits for the lock and returns its guard.
     ///
+    /// Bind the guard to a name, such as `_guard`. `let _ = …` releases it at once.
+    ///
     /// # Errors
     /// - [`ErrorKind::GaveUp`]: the [`wait`](Self::wait) timed out; the error describes the
     ///   conflict.
@@ -89,6 +91,17 @@ impl Lock {
     /// let guard = redlock.lock("order:7").acquire().await?;
     /// // The work goes here.
     /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// Give blocking work the guard, so that a timeout or a shutdown cannot release before it has ended.
+    /// A `move` closure takes the guard only if it uses it.
+    ///
+    /// ```no_run
+    /// # fn import(_: &quorumlock::Guard) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// let guard = redlock.lock("import").acquire().await?;
+    /// tokio::task::spawn_blocking(move || import(&guard)).await??;
     /// # Ok(()) }
     /// ```
     pub async fn acquire(self) -> Result<Guard, Error> {
@@ -134,6 +147,8 @@ impl Lock {
     /// If simultaneous clients split the vote, it retries for a few round trips so that one of them
     /// wins. [`Error::is_split`] reports a split that persists.
     ///
+    /// Match on `Ok(_guard)`. `if lock.try_acquire().await.is_ok()` releases before its body runs.
+    ///
     /// # Errors
     /// - [`ErrorKind::Held`]: another client holds the resource.
     /// - [`ErrorKind::Unreachable`]: no quorum of masters could be reached.
@@ -162,6 +177,8 @@ impl Lock {
 /// # Options
 impl Lock {
     /// Sets the maximum time to wait for the lock; zero tries once.
+    ///
+    /// This locks nothing yet: it returns the request, to [`acquire`](Self::acquire) or run.
     ///
     /// # Examples
     /// ```no_run

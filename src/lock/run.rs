@@ -156,20 +156,28 @@ impl Lock {
     /// holder's work if the process is paused, if it blocks without awaiting, or if the keys are
     /// deleted or [lost](crate#guarantees-and-limits), which only the next extension reveals.
     ///
+    /// The work's own error is inside the `Ok`, so `if let Err(…)` misses it. Check both, as with `??`.
+    ///
     /// # Errors
     /// - As [`acquire`](Self::acquire); the work did not start.
     /// - [`ErrorKind::Lost`](crate::ErrorKind::Lost), with the resource and each master's last
     ///   answer. The work may have finished; use [`run`](Self::run) if you then need its output.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the work, and releases in the background. Tasks that the work has
-    /// spawned must stop themselves when the hold has [ended](Held::ended).
+    /// Dropping the future, as a timeout or a shutdown does, drops the work and releases in the
+    /// background. **A task or thread that the work has spawned then goes on beside the next holder.**
+    /// So spawn the whole call, or move a [guard](Self::acquire) into `spawn_blocking`.
     ///
     /// # Examples
+    /// Write `async |held|`, since the block of `|held| async {…}` cannot borrow `held`.
+    ///
     /// ```no_run
-    /// # async fn charge() -> std::io::Result<u64> { Ok(1) }
+    /// # async fn charge(_: &quorumlock::Held) -> std::io::Result<u64> { Ok(1) }
     /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
-    /// let receipt = redlock.lock("order:7").while_held(|_held| charge()).await??;
+    /// let receipt = redlock.lock("order:7").while_held(async |held| {
+    ///     let receipt = charge(&held).await?;
+    ///     anyhow::Ok(receipt) // names the error type for `?`
+    /// }).await??;
     /// # Ok(()) }
     /// ```
     pub async fn while_held<F, Fut, T>(self, work: F) -> Result<T, Error>
@@ -191,7 +199,8 @@ impl Lock {
     /// - [`RunError::Lost`]: the lock was lost; contains the output if the work finished.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the work, and releases in the background.
+    /// Dropping the future drops the work, and releases in the background. A task or thread that the
+    /// work has spawned [goes on](Self::while_held).
     ///
     /// # Examples
     /// ```no_run
@@ -200,7 +209,7 @@ impl Lock {
     /// let total = redlock
     ///     .lock("report:monthly")
     ///     .wait(Duration::from_secs(5))
-    ///     .run(|held| async move {
+    ///     .run(async |held| {
     ///         assert!(held.is_held());
     ///         42
     ///     })
@@ -236,6 +245,28 @@ impl Lock {
     /// let read = async |_held| anyhow::Ok(std::fs::read_to_string("report.txt")?);
     /// let report = redlock.lock("report").try_run(read).await?;
     /// # Ok(()) }
+    /// ```
+    ///
+    /// An error type of your own needs this conversion; `From<Error>` is not enough:
+    ///
+    /// ```no_run
+    /// use quorumlock::RunError;
+    ///
+    /// enum AppError {
+    ///     Lock(quorumlock::Error),
+    ///     Declined,
+    /// }
+    ///
+    /// impl<T> From<RunError<T>> for AppError {
+    ///     fn from(error: RunError<T>) -> Self {
+    ///         Self::Lock(error.into())
+    ///     }
+    /// }
+    ///
+    /// # async fn charge() -> Result<u64, AppError> { Err(AppError::Declined) }
+    /// async fn pay(redlock: &quorumlock::Redlock) -> Result<u64, AppError> {
+    ///     redlock.lock("order:7").try_run(|_held| charge()).await
+    /// }
     /// ```
     pub async fn try_run<F, Fut, T, E>(self, work: F) -> Result<T, E>
     where

@@ -73,6 +73,8 @@ impl Lock {
     }
 
     /// Limits the wait for the lock; zero tries once.
+    ///
+    /// This locks nothing yet: it returns the request, to [`acquire`](Self::acquire) or run.
     pub fn wait(mut self, at_most: Duration) -> Self {
         self.0.wait = at_most;
         self
@@ -114,6 +116,8 @@ impl Lock {
     /// Tasks exclude each other just as processes do. Those that share a handle queue locally, and
     /// only the first waits on the server.
     ///
+    /// Bind the guard to a name, such as `_guard`. `let _ = …` releases it at once.
+    ///
     /// # Errors
     /// - [`GaveUp`](crate::ErrorKind::GaveUp): the limit set by [`wait`](Self::wait) passed.
     /// - [`Held`](crate::ErrorKind::Held): the wait is zero and the lock is taken.
@@ -132,6 +136,8 @@ impl Lock {
 
     /// Tries once, without waiting for a holder.
     ///
+    /// Match on `Ok(_guard)`. `if lock.try_acquire().await.is_ok()` releases before its body runs.
+    ///
     /// # Errors
     /// As [`acquire`](Self::acquire) with a wait of zero.
     ///
@@ -142,6 +148,10 @@ impl Lock {
     }
 
     /// Acquires the lock, runs the work, and releases, like [`Lock::while_held`](crate::Lock::while_held).
+    ///
+    /// The work's own error is inside the `Ok`, so `if let Err(…)` misses it. Check both, as with `??`.
+    ///
+    /// A task or thread that the work spawns [can outlive the lock](crate::Lock::while_held).
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), or [`Lost`](crate::ErrorKind::Lost): the work was dropped, or
@@ -165,6 +175,8 @@ impl Lock {
     /// Acquires the lock, runs the work, and releases, like [`Lock::run`](crate::Lock::run).
     ///
     /// If the lock is lost, the work's future is dropped.
+    ///
+    /// A task or thread that the work spawns [can outlive the lock](crate::Lock::while_held).
     ///
     /// # Errors
     /// - [`RunError::NotAcquired`]: as [`acquire`](Self::acquire); the work did not start.

@@ -28,6 +28,8 @@ impl Lock {
     /// Each lock leaves one permanent row in `quorumlock_jobs.periods`. The first use creates that
     /// table if the role may, unless the database has a publication `FOR ALL TABLES`.
     ///
+    /// Any `Ok` records the period, even `Ok(Err(_))`, so flatten a nested result inside the work.
+    ///
     /// # Errors
     /// The outer error is the lock's, as in [`while_held`](Self::while_held) and
     /// [`Guard::begin_period`]. The inner one is the work's, and may be of any type.
@@ -49,6 +51,8 @@ impl Lock {
 
     /// As [`while_held_once`](Self::while_held_once), but converts the lock's error to the work's
     /// error type, as [`try_run`](Self::try_run) does.
+    ///
+    /// Any `Ok` records the period, even `Ok(Err(_))`, so flatten a nested result inside the work.
     ///
     /// # Errors
     /// As [`try_run`](Self::try_run). [`RunError::NotAcquired`] also carries the errors of
