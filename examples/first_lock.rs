@@ -13,5 +13,5 @@ async fn main() -> Result<(), quorumlock::Error> {
     let redlock = Redlock::builder().with_env()?.connect().await?;
 
     let lock = redlock.lock("invoice:7").wait(Duration::from_secs(5));
-    lock.while_held(|_held| async { println!("sending") }).await
+    lock.while_held(async |_held| println!("sending")).await
 }

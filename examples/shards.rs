@@ -51,7 +51,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for name in ["order:3", "order:5", "order:7"] {
         let shard = shard_of(name, handles.len());
         let lock = handles[shard].lock(name).wait(Duration::from_secs(5));
-        lock.while_held(|_| async { println!("{name} is on shard {shard}") })
+        lock.while_held(async |_| println!("{name} is on shard {shard}"))
             .await?;
     }
 

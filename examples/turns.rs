@@ -21,7 +21,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             .lock("database")
             .label(name);
         jobs.push(tokio::spawn(
-            lock.while_held(move |_| async move { println!("{name} runs") }),
+            lock.while_held(async move |_| println!("{name} runs")),
         ));
         tokio::time::sleep(Duration::from_millis(300)).await;
     }

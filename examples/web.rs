@@ -6,42 +6,64 @@
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
 use anyhow::Context;
-use axum::Router;
-use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::routing::post;
-use quorumlock::{Redlock, config::MasterList};
-use std::time::Duration;
+use axum::{Router, routing::post};
+use quorumlock::config::MasterList;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-async fn pay(State(redlock): State<Redlock>, Path(order): Path<u64>) -> Response {
-    let lock = redlock.lock(format!("order:{order}"));
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use std::time::Duration;
+
+#[derive(Clone)]
+struct App {
+    redlock: quorumlock::Redlock,
+    /// Has a receiver for each running charge.
+    charges: tokio::sync::watch::Sender<()>,
+}
+
+async fn pay(State(app): State<App>, Path(order): Path<u64>) -> StatusCode {
+    let lock = app.redlock.lock(format!("order:{order}"));
     let lock = lock.wait(Duration::from_secs(1));
+
     // A server drops the handler when its client disconnects. A task of its own finishes the charge.
-    match tokio::spawn(lock.while_held(move |_held| charge_unless_paid(order))).await {
-        Ok(Ok(response)) => response,
-        Ok(Err(error)) if error.is_held() => StatusCode::CONFLICT.into_response(),
-        Ok(Err(error)) if !error.is_lost() => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+    let running = app.charges.subscribe();
+    let charge = tokio::spawn(async move {
+        let _running = running;
+        lock.while_held(|_held| charge_unless_paid(order)).await
+    });
+    match charge.await {
+        Ok(Ok(status)) => status,
+        Ok(Err(error)) if error.is_held() => StatusCode::CONFLICT,
+        Ok(Err(error)) if !error.is_lost() => StatusCode::SERVICE_UNAVAILABLE,
         // The lock was lost or the work panicked, before or after the charge.
-        _ => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 
-async fn charge_unless_paid(order: u64) -> Response {
-    // Read the order and call the payment provider here, with an idempotency key.
-    tokio::time::sleep(Duration::from_millis(400)).await;
-    format!("order {order} is paid\n").into_response()
+/// Call this after the server's graceful shutdown, which waits only for connected clients.
+async fn shut_down(app: App) {
+    app.charges.closed().await;
+    app.redlock.close(Duration::from_secs(1)).await;
+}
+
+async fn charge_unless_paid(order: u64) -> StatusCode {
+    println!("charging order {order}");
+    tokio::time::sleep(Duration::from_millis(400)).await; // the provider's call, with an idempotency key
+    println!("charged order {order}");
+    StatusCode::OK
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let masters = std::env::var("QUORUMLOCK_MASTERS").context("set QUORUMLOCK_MASTERS")?;
-    let redlock = Redlock::connect(masters.parse::<MasterList>()?).await?;
+    let app = App {
+        redlock: quorumlock::Redlock::connect(masters.parse::<MasterList>()?).await?,
+        charges: tokio::sync::watch::Sender::new(()),
+    };
     let service = Router::new()
         .route("/orders/{order}/pay", post(pay))
-        .with_state(redlock.clone());
+        .with_state(app.clone());
 
     let mut term = signal(SignalKind::terminate())?;
     let shutdown = async move {
@@ -55,6 +77,6 @@ async fn main() -> anyhow::Result<()> {
     println!("listening on {}", listener.local_addr()?);
     let server = axum::serve(listener, service);
     server.with_graceful_shutdown(shutdown).await?;
-    redlock.close(Duration::from_secs(1)).await;
+    shut_down(app).await;
     Ok(())
 }

@@ -13,6 +13,12 @@ use quorumlock::Redlock;
 use std::error::Error;
 use std::time::Duration;
 
+/// The nightly job's work.
+async fn report() -> std::io::Result<()> {
+    tokio::task::yield_now().await;
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let masters = std::env::var("QUORUMLOCK_MASTERS").map_err(|_| "set QUORUMLOCK_MASTERS")?;
@@ -21,7 +27,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Redlock::connect(masters.split(',')),
     )?;
 
-    let (first, second) = tokio::try_join!(nightly::nightly(&one), nightly::nightly(&other))?;
+    let (first, second) = tokio::try_join!(
+        nightly::nightly(&one, report),
+        nightly::nightly(&other, report),
+    )?;
     println!(
         "{} of 2 hosts made the report",
         u8::from(first) + u8::from(second)

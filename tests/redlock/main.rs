@@ -30,6 +30,7 @@ mod holders;
 mod holding;
 mod in_memory;
 mod in_memory_shutdown;
+mod interrupted;
 mod kinds;
 mod lifecycle;
 mod owner;

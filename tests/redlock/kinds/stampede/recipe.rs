@@ -9,11 +9,9 @@ pub(crate) trait Cache {
 
 pub(crate) async fn cached(redlock: &Redlock, cache: &impl Cache, key: &str) -> Result<String> {
     let lock = |wait| redlock.lock(format!("fill:{key}")).wait(wait);
-    let fill = |_held| async {
-        match cache.get(key).await {
-            Some(value) => Ok(value), // it was filled meanwhile
-            None => cache.compute_and_set(key).await,
-        }
+    let fill = async |_held| match cache.get(key).await {
+        Some(value) => Ok(value), // it was filled meanwhile
+        None => cache.compute_and_set(key).await,
     };
 
     if let Some(value) = cache.get(key).await {
