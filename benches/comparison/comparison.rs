@@ -1,4 +1,4 @@
-//! quorumlock against rslock on five local masters.
+//! quorumlock against rslock on five local masters, without persistence and with `appendfsync always`.
 //!
 //! Each task acquires and releases its own resource. The two clients take turns, and each figure is
 //! the median of the pairwise ratios. `--check` exits with 1 if a limit is missed. Arguments such as
@@ -8,7 +8,7 @@ mod clients;
 
 use clients::{Client, NAMES};
 use quorumlock_bench::{Report, cpu_micros_of, median, percentile};
-use quorumlock_masters::{Fleet, Stopwatch};
+use quorumlock_masters::{Fleet, Server, Stopwatch};
 use std::process::ExitCode;
 
 const PAIRS: usize = 7;
@@ -52,13 +52,11 @@ async fn compare(fleet: &Fleet, clients: &[Client; 2], tasks: usize) -> [f64; 4]
     [0, 1, 2, 3].map(|figure| median(&pairs.map(|[ours, theirs]| ours[figure] / theirs[figure])))
 }
 
-#[tokio::main]
-async fn main() -> ExitCode {
+async fn without_persistence(wanted: impl Fn(usize) -> bool, report: &mut Report) {
+    println!("Without persistence");
     let fleet = Fleet::start(5);
     let clients = Client::both(&fleet).await;
-    let selected = Vec::from_iter(std::env::args().filter_map(|arg| arg.parse::<usize>().ok()));
-    let wanted = |tasks| selected.is_empty() || selected.contains(&tasks);
-    let mut report = Report::default();
+
     if wanted(1) {
         let [p50, ..] = compare(&fleet, &clients, 1).await;
         report.at_most("acquire p50, one task, ratio to rslock", p50, 1.6);
@@ -76,5 +74,30 @@ async fn main() -> ExitCode {
             0.33,
         );
     }
+}
+
+/// These ratios have no limits, since they depend on the disk of the temporary directory.
+async fn with_fsync(wanted: impl Fn(usize) -> bool) {
+    println!("With appendfsync always");
+    let settings = Server::builder()
+        .persistent()
+        .args(["--appendfsync", "always"]);
+    let fleet = Fleet::with(5, |_| settings.clone()).unwrap();
+    let clients = Client::both(&fleet).await;
+
+    for tasks in [1, 64, 512].into_iter().filter(|tasks| wanted(*tasks)) {
+        let [p50, rate, ..] = compare(&fleet, &clients, tasks).await;
+        println!("  ratios to rslock: acquire p50 {p50:.2}, cycles/s {rate:.2}");
+    }
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let selected = Vec::from_iter(std::env::args().filter_map(|arg| arg.parse::<usize>().ok()));
+    let wanted = |tasks| selected.is_empty() || selected.contains(&tasks);
+    let mut report = Report::default();
+
+    without_persistence(wanted, &mut report).await;
+    with_fsync(wanted).await;
     report.finish()
 }
