@@ -3,12 +3,15 @@
 //! Each handle stands for one process, since it has a thread and connections of its own. The costs
 //! of waiters and locks are what they add to those of the idle handles.
 //!
-//! The argument `masters` selects three plain masters, and `group` a primary with two replicas.
+//! The argument `masters` selects three plain masters, and `group` a primary with two replicas. Both
+//! use `appendfsync everysec`. `crowd` selects a stall of one server without persistence.
 //! `--check` exits with 1 if a limit is missed.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]
 
+mod crowd;
+mod throttle;
 mod usage;
 
 use quorumlock::{Lock, Redlock};
@@ -283,6 +286,11 @@ async fn main() -> ExitCode {
         operator.close(SETTLE).await;
         drop(operator);
         run(&[group.url(0)], &group[..1], &GROUP, &mut report).await;
+    }
+
+    if wanted("crowd") {
+        println!("A crowd on one server with a CPU limit");
+        crowd::run(&mut report).await;
     }
     report.finish()
 }

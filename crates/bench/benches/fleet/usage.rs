@@ -23,7 +23,7 @@ impl Usage {
         let info = info(server);
         Self {
             commands: field(&info, "total_commands_processed"),
-            cpu_micros: 1e6 * (field(&info, "used_cpu_sys") + field(&info, "used_cpu_user")),
+            cpu_micros: cpu_micros_in(&info),
             received: field(&info, "total_net_input_bytes"),
             sent: field(&info, "total_net_output_bytes"),
             written: field(&info, "aof_current_size"),
@@ -78,6 +78,15 @@ impl fmt::Display for Usage {
 pub(crate) fn connections(servers: &[Server]) -> f64 {
     let others = |server| field(&info(server), "connected_clients") - 1.0;
     servers.iter().map(others).fold(0.0, f64::max)
+}
+
+/// The server's CPU time since its start.
+pub(crate) fn cpu_micros(server: &Server) -> f64 {
+    cpu_micros_in(&info(server))
+}
+
+fn cpu_micros_in(info: &str) -> f64 {
+    1e6 * (field(info, "used_cpu_sys") + field(info, "used_cpu_user"))
 }
 
 fn info(server: &Server) -> String {
