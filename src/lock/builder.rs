@@ -137,6 +137,9 @@ impl Builder {
     /// the credentials in the URL. Its errors are shown as [`FaultKind::Credentials`](crate::FaultKind):
     /// keep secrets out of them.
     ///
+    /// After a successful login, refusals have that kind too for a few seconds, so that waits outlast a
+    /// late rotation. A user or password may have up to 64 KiB.
+    ///
     /// To rotate a Sentinel login or a pinned certificate too, return
     /// [`MasterList::credentials`](crate::config::MasterList::credentials) of the current URL.
     ///

@@ -3,6 +3,7 @@
 //! Each of those keeps its own precedence, and its own names in messages.
 
 use super::{Builder, Restarts};
+use crate::config::credentials::Provider;
 use crate::config::{ConfigError, MasterList, unquote};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -50,11 +51,13 @@ pub fn with_credentials_from(
     file: PathBuf,
     describe: fn(&ConfigError) -> String,
 ) -> Builder {
-    builder.credentials(move |master| {
+    let mut builder = builder.credentials(move |master| {
         let list = MasterList::from_file(&file).map_err(|error| describe(&error));
         async move {
             let credentials = list?.credentials(master.address());
             Ok(credentials.ok_or("the masters file no longer lists this master")?)
         }
-    })
+    });
+    builder.credentials = builder.credentials.map(Provider::for_masters_file);
+    builder
 }

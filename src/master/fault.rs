@@ -16,9 +16,10 @@ use super::QuarantineCause;
 use super::net::secret::{one_line, without_secret};
 #[cfg(feature = "tls")]
 use super::net::system_roots::SkippedFiles;
+use crate::config::credentials::CredentialsCache;
 use crate::config::{INVALID_PEER, explain_tls_alert, explain_tls_error, without_verifier_prefix};
 use crate::quorum::{ErrorClass, Vote};
-use crate::sys::limit;
+use crate::sys::{clock, limit};
 use std::error::Error;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -86,7 +87,8 @@ pub enum FaultKind {
     Untrusted,
     /// The server answered with another error.
     Server,
-    /// The credentials provider failed, or has not answered yet.
+    /// The credentials provider failed or has not answered yet, or the server has just begun to refuse
+    /// its answers.
     Credentials,
     /// The server restarted or lost data during this period, so it cannot tell whether a job has run.
     RecordLost,
@@ -206,6 +208,10 @@ pub enum Reason {
     NoHashTag,
     /// A file of the system's authorities is unreadable or invalid.
     SystemAuthorities,
+    /// No rule in PostgreSQL's `pg_hba.conf` admits this kind of connection.
+    NoHbaRule,
+    /// PostgreSQL has otherwise refused the login with SQLSTATE 28000, which is not the code of a wrong password.
+    NotAuthorized,
 }
 
 impl Reason {
@@ -417,6 +423,24 @@ impl Fault {
             self.kind = FaultKind::BadCounter;
         }
         self
+    }
+
+    /// Reclassifies the fault of a login with a provider's token, which Azure refuses with `ERR WRONGPASS`.
+    pub(super) fn of_token(mut self) -> Self {
+        let detail = self.detail.as_deref().unwrap_or_default();
+        if self.kind == FaultKind::Server && detail.contains("WRONGPASS") {
+            self.kind = FaultKind::Auth;
+        }
+        self
+    }
+
+    /// Makes a refused login transient while the provider may be about to renew its token.
+    pub(crate) fn unless_rotating(mut self, cache: &CredentialsCache) -> Self {
+        if self.kind != FaultKind::Auth || !cache.handle_refused(clock::now()) {
+            return self;
+        }
+        self.kind = FaultKind::Credentials;
+        self.explained("authentication failed with the provider's latest answer")
     }
 
     /// Reclassifies the fault of a master that is known to be a Cluster, where a redirect is transient.

@@ -359,7 +359,11 @@ impl<'a> Acquisition<'a> {
 
     fn is_cut_short(&self, fault: &Fault) -> bool {
         self.time_left().is_zero()
-            && matches!(fault.kind(), FaultKind::Timeout | FaultKind::Unresponsive)
+            && match fault.kind() {
+                FaultKind::Timeout | FaultKind::Unresponsive => true,
+                FaultKind::Credentials => self.pool.awaited_provider().is_some(),
+                _ => false,
+            }
     }
 
     /// Whether `fault` is less informative than the `earlier` answer.

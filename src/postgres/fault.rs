@@ -2,7 +2,7 @@
 
 use crate::ErrorKind;
 use crate::config::without_verifier_prefix;
-use crate::master::{Fault, FaultKind};
+use crate::master::{Fault, FaultKind, Reason};
 use crate::quorum::ErrorClass;
 use crate::sys::limit;
 use futures_util::FutureExt;
@@ -69,7 +69,21 @@ const BY_TEXT: [(&str, FaultKind, &str); 9] = [
 ];
 
 pub(super) fn from_postgres(error: tokio_postgres::Error) -> Fault {
-    let text = describe(&error);
+    let fault = classify(&error);
+    match error.as_db_error() {
+        // It has no code of its own, but the file's name is in every translation.
+        Some(refusal) if refusal.message().contains("pg_hba.conf") => {
+            fault.because(Reason::NoHbaRule)
+        }
+        Some(refusal) if *refusal.code() == SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
+            fault.because(Reason::NotAuthorized)
+        }
+        _ => fault,
+    }
+}
+
+fn classify(error: &tokio_postgres::Error) -> Fault {
+    let text = describe(error);
     // How PgBouncer and RDS Proxy reject startup options.
     if text.contains("unsupported startup parameter")
         || text.contains("support command-line options")
@@ -100,7 +114,7 @@ pub(super) fn from_postgres(error: tokio_postgres::Error) -> Fault {
         None if text.starts_with("authentication") || text.starts_with("invalid config") => {
             FaultKind::Auth
         }
-        None => causes(&error)
+        None => causes(error)
             .find_map(|cause| cause.downcast_ref())
             .map_or(FaultKind::Protocol, io_kind),
     };

@@ -52,8 +52,8 @@ pub(super) struct Session {
     /// The server's limit without the connections that it reserves for administrators.
     pub(super) unreserved_connections: usize,
     pub(super) has_plpgsql: bool,
-    /// Present if it is encrypted, although the URL does not require that.
-    pub(super) optional_tls: Option<CloseNotify>,
+    /// Present if a built-in connector has encrypted it.
+    pub(super) close_notify: Option<CloseNotify>,
     /// The server has warned that it stopped waiting for a standby to confirm a commit.
     pub(super) unreplicated: Arc<AtomicBool>,
     /// Its share of the handle's limit, unless it is idle or closed.
@@ -130,7 +130,7 @@ impl Session {
             max_connections: 0,
             unreserved_connections: 0,
             has_plpgsql: false,
-            optional_tls: None,
+            close_notify: connection.close_notify,
             unreplicated: Arc::clone(&unreplicated),
             slot: Mutex::default(),
             prepared: Vec::new(),
@@ -139,7 +139,7 @@ impl Session {
             ended: ended.clone(),
             task: tokio::spawn(async move {
                 let cause = loop {
-                    match connection.next().await {
+                    match connection.messages.next().await {
                         // This warning has no SQLSTATE of its own, and its text is translated.
                         Some(Ok(AsyncMessage::Notice(notice)))
                             if notice.routine() == Some("SyncRepWaitForLSN") =>
@@ -357,7 +357,7 @@ impl Session {
 
     /// Closes the connection now, even if other processes have duplicates of its socket.
     pub(super) fn close(&self) {
-        if let Some(close_notify) = &self.optional_tls {
+        if let Some(close_notify) = &self.close_notify {
             close_notify.send();
         }
         self.socket.shutdown(Shutdown::Both).unwrap_or(());

@@ -19,6 +19,8 @@ mod loss;
 mod operations;
 mod partition;
 mod periods;
+#[cfg(feature = "tls")]
+mod plaintext;
 mod pool;
 mod poolers;
 mod refused;

@@ -1,9 +1,9 @@
 //! Passwords that change while a handle is in use, and the samples of a refused one.
 
-use crate::support::{completes, secs};
+use crate::support::{completes, eventually, ms, secs};
 use quorumlock::__private;
 use quorumlock::config::Credentials;
-use quorumlock::postgres::Locks;
+use quorumlock::postgres::{Builder, Locks};
 use quorumlock::samples::Buffer;
 use quorumlock_masters::Postgres;
 use std::fs;
@@ -24,6 +24,21 @@ fn server_with_passwords() -> (Postgres, impl Fn(&str) -> String) {
     let url = server.url();
     let url_of = move |login: &str| url.replace("postgres@", &format!("{login}@"));
     (server, url_of)
+}
+
+type Token = Option<&'static str>;
+
+/// The provider answers with the token in the vault, and hangs while there is none.
+fn with_vault(url: String, token: Token) -> (watch::Sender<Token>, Builder) {
+    let (vault, secret) = watch::channel(token);
+    let builder = Locks::builder(url).credentials(move |_| {
+        let mut secret = secret.clone();
+        async move {
+            let password = secret.wait_for(Option::is_some).await?.unwrap();
+            Ok(Credentials::new("", password))
+        }
+    });
+    (vault, builder)
 }
 
 #[tokio::test]
@@ -105,14 +120,7 @@ async fn the_masters_file_may_get_a_password_before_the_server_does() {
 #[ignore = "needs postgres"]
 async fn a_provider_that_blocks_is_awaited_only_after_a_refusal() {
     let (server, url) = server_with_passwords();
-    let (vault, secret) = watch::channel(Some("first"));
-    let builder = Locks::builder(url("app")).credentials(move |_| {
-        let mut secret = secret.clone();
-        async move {
-            let password = secret.wait_for(Option::is_some).await?.unwrap();
-            Ok(Credentials::new("", password))
-        }
-    });
+    let (vault, builder) = with_vault(url("app"), Some("first"));
     let locks = builder.connect_timeout(secs(600)).connect().await.unwrap();
     let held = locks.lock("held").try_acquire().await.unwrap();
 
@@ -126,7 +134,7 @@ async fn a_provider_that_blocks_is_awaited_only_after_a_refusal() {
     server.sql("ALTER USER app PASSWORD 'second'").unwrap();
     let tries: JoinSet<_> = (0..12).map(|key| locks.lock(key).try_acquire()).collect();
     let is_refused = || server.log().contains("password authentication failed");
-    assert!(crate::support::eventually(secs(20), is_refused).await);
+    assert!(eventually(secs(20), is_refused).await);
     vault.send_replace(Some("second"));
     assert!(completes(tries.join_all()).await.iter().all(Result::is_ok));
     assert!(held.is_held());
@@ -160,4 +168,70 @@ async fn a_wrong_password_has_the_samples_of_a_failed_acquisition() {
         "quorumlock_votes_total SERVER failed: 1",
     ];
     assert_eq!(counted, expected);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_standby_outlives_three_late_rotations_but_not_a_revocation() {
+    let (server, url) = server_with_passwords();
+    let leader = Locks::connect(server.url()).await.unwrap();
+    let held = leader.lock("job").acquire().await.unwrap();
+
+    let (vault, builder) = with_vault(url("app"), Some("first"));
+    let locks = builder.keep_idle(Duration::ZERO).connect().await.unwrap();
+    let standby = tokio::spawn(locks.lock("job").acquire());
+
+    let refusals = || server.log().matches("authentication failed").count();
+    let waiters = "FROM pg_locks WHERE NOT granted";
+    let is_waiting = || server.sql(&format!("SELECT count(*) {waiters}")).unwrap() == "1";
+    for next in ["second", "third", "fourth"] {
+        assert!(eventually(secs(20), is_waiting).await);
+        let earlier = refusals();
+        server
+            .sql(&format!("ALTER USER app PASSWORD '{next}'"))
+            .unwrap();
+        server
+            .sql(&format!("SELECT pg_terminate_backend(pid) {waiters}"))
+            .unwrap();
+
+        assert!(eventually(secs(20), || refusals() > earlier).await);
+        vault.send_replace(Some(next));
+    }
+    held.release().await.unwrap();
+    let _guard = completes(standby).await.unwrap().unwrap();
+
+    server.sql("ALTER USER app PASSWORD 'revoked'").unwrap();
+    let wait = tokio::time::timeout(secs(30), locks.lock("other").acquire());
+    let error = wait.await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("28P01"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_provider_that_hangs_costs_one_connect_timeout() {
+    let (_vault, builder) = with_vault(Postgres::shared().url(), None);
+    let locks = builder.connect_timeout(secs(3)).connect().await.unwrap();
+
+    let attempt = tokio::time::timeout(secs(2), locks.lock("a").try_acquire());
+    let error = attempt.await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("the provider"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_wait_that_ends_blames_the_provider_only_if_a_login_needs_it() {
+    let (server, url) = server_with_passwords();
+    let (vault, builder) = with_vault(url("app"), Some("first"));
+    let locks = builder.connect_timeout(secs(600)).connect().await.unwrap();
+    let _held = locks.lock("held").try_acquire().await.unwrap();
+    server.sql("ALTER USER app PASSWORD 'second'").unwrap();
+    vault.send_replace(None);
+
+    server.pause();
+    let error = locks.lock("a").wait(ms(500)).acquire().await.unwrap_err();
+    server.resume();
+    assert!(error.to_string().contains("timed out"), "{error}");
+
+    let error = locks.lock("a").wait(secs(2)).acquire().await.unwrap_err();
+    assert!(error.to_string().contains("the provider"), "{error}");
 }

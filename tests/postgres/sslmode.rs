@@ -16,18 +16,18 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-const TLS: &str = "ssl=t";
-const PLAIN: &str = "ssl=f";
+pub(crate) const TLS: &str = "ssl=t";
+pub(crate) const PLAIN: &str = "ssl=f";
 /// psql does not connect.
 const FAILS: &str = "fails";
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 // SCRAM would take an unoptimized client long for each row.
-const OPTIONAL: &str = "host all app all password";
-const REQUIRED: &str = "hostssl all app all password";
+pub(crate) const OPTIONAL: &str = "host all app all password";
+pub(crate) const REQUIRED: &str = "hostssl all app all password";
 
 /// A server without TLS, on which `app` has the password "s3cret".
-fn server() -> Postgres {
+pub(crate) fn server() -> Postgres {
     let server = Postgres::start();
     let user = "SET password_encryption = 'scram-sha-256'; CREATE USER app PASSWORD 's3cret'";
     server.sql(user).unwrap();
@@ -60,14 +60,14 @@ fn offer_tls(server: &Postgres, key: &str, extensions: &str) {
     server.offer_tls(&cert.unwrap(), &key.unwrap());
 }
 
-fn tls_server() -> Postgres {
+pub(crate) fn tls_server() -> Postgres {
     let server = server();
     offer_tls(&server, P256, "-extfile extensions");
     server
 }
 
 /// Replaces the rules for `app`, and returns once new connections have them.
-fn set_rules(server: &Postgres, rules: &str) {
+pub(crate) fn set_rules(server: &Postgres, rules: &str) {
     let rules = format!("host all postgres all trust\n{rules}\n");
     fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
 
@@ -107,7 +107,7 @@ async fn ours(server: &Postgres, builder: Builder) -> String {
     attempt.await.unwrap_or_else(|error| error.to_string())
 }
 
-fn encryption_of_locks(server: &Postgres) -> String {
+pub(crate) fn encryption_of_locks(server: &Postgres) -> String {
     let ssl = "SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_locks USING (pid) \
                WHERE locktype = 'advisory'";
     format!("ssl={}", server.sql(ssl).unwrap())
@@ -289,7 +289,7 @@ async fn a_slow_server_without_tls_sees_one_login_for_each_session() {
     let (relay, url) = relay_to(&server);
     let url = url.replace("postgres@", "app@");
 
-    // The refusal of TLS arrives only when the plaintext login has taken a slot.
+    // The refusal of TLS arrives only when the greeting has taken a slot.
     relay.answers(Rule::Hold);
     let connecting = tokio::spawn(Locks::builder(url).connect_timeout(secs(30)).connect());
     assert!(eventually(secs(20), || !backends().is_empty()).await);
@@ -299,7 +299,7 @@ async fn a_slow_server_without_tls_sees_one_login_for_each_session() {
     let _guard = completes(locks.lock("a").acquire()).await.unwrap();
     assert_eq!(backends(), first);
 
-    // This server has responded, so no later login races.
+    // This server has responded, so no later login tests the path.
     let before = relay.connections().total;
     let opened = || relay.connections().total - before;
     relay.answers(Rule::Hold);
@@ -360,10 +360,10 @@ async fn a_proxy_that_breaks_tls_still_passes_plaintext() {
         let locks = connect_promptly(url(APP)).await.unwrap();
         let _guard = completes(locks.lock("a").acquire()).await.unwrap();
 
-        // This needs a new connection, which begins in plaintext after a stall.
+        // This needs a new connection, which begins in plaintext after two negotiations have stalled.
         drop(completes(locks.lock("b").acquire()).await.unwrap());
         if matches!(reply, Some("" | "S")) {
-            assert_eq!(requests.load(Ordering::Relaxed), 1);
+            assert_eq!(requests.load(Ordering::Relaxed), 2);
         }
 
         let error = connect_promptly(url(WRONG)).await.unwrap_err();
@@ -410,7 +410,7 @@ async fn a_login_that_queued_at_a_proxy_needs_only_one_place() {
         };
         let url = balance(Arc::clone(&places), route).await;
 
-        // A place becomes free once the plaintext login has joined the queue too.
+        // A place becomes free once the greeting has joined the queue too.
         let connecting = tokio::spawn(connect_promptly(url));
         assert!(eventually(secs(20), || arrivals.load(Ordering::Relaxed) == 2).await);
         places.add_permits(1);
@@ -473,8 +473,16 @@ async fn the_server_logs_no_error_for_a_closed_session() {
     let sessions = "SELECT count(*) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
                     WHERE ssl AND application_name LIKE 'quorumlock%'";
 
-    for closes in [true, false] {
-        let locks = Locks::connect(server.url()).await.unwrap();
+    let (optional, verified) = ("sslmode=prefer", "sslmode=verify-full&CA");
+    for (query, closes) in [
+        (optional, true),
+        (optional, false),
+        (verified, true),
+        (verified, false),
+    ] {
+        let locks = Locks::connect(url(&server, "postgres", query))
+            .await
+            .unwrap();
         let guard = locks.lock("a").acquire().await.unwrap();
         assert_eq!(encryption_of_locks(&server), TLS);
         guard.release().await.unwrap();

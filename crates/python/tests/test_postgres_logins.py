@@ -1,6 +1,8 @@
 """Passwords and tokens that rotate on PostgreSQL, and the samples of a wrong one."""
 
 import json
+import threading
+import time
 from pathlib import Path
 
 import psycopg
@@ -115,6 +117,31 @@ def test_providers_error_reaches_the_waiter_and_spares_the_holder(role):
             held.check()
 
     assert "secret" not in repr((raised.value, raised.value.masters))
+
+
+def test_waits_outlast_a_provider_that_is_late_at_each_rotation(role):
+    stale = []
+
+    def provider():
+        return stale.pop() if stale else role.password
+
+    def rotate():
+        stale.append(role.password)
+        role.rotate()
+
+    with Redlock(role.url(), credentials=provider, **PATIENT) as redlock:
+        lock_across_rotations(redlock, rotate)
+
+
+@pytest.mark.parametrize("wait", [0, 2.5])
+def test_provider_that_hangs_is_named_after_one_connect_timeout(role, wait):
+    repaired = threading.Event()
+    with Redlock(role.url(), credentials=repaired.wait, connect_timeout=3) as redlock:
+        began = time.monotonic()
+        with pytest.raises(NoQuorum, match="the provider has not answered"):
+            redlock.lock("k", wait=wait).acquire()
+        assert time.monotonic() - began < 5
+    repaired.set()
 
 
 def test_client_recovers_from_a_wrong_first_token(role):

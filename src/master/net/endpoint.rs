@@ -15,7 +15,7 @@ use crate::master::memory;
 #[cfg(feature = "testing")]
 use crate::master::memory::Route;
 use crate::master::{Fault, FaultKind, same_address};
-use crate::sys::blocking;
+use crate::sys::{blocking, clock};
 use futures_util::TryFutureExt;
 use redis::aio::MultiplexedConnection;
 use redis::{
@@ -106,6 +106,10 @@ impl Endpoint {
 
     /// A connect has got through all of its handshakes.
     pub(super) fn handle_connected(&self) {
+        if let Some(cache) = self.credentials() {
+            cache.handle_accepted();
+        }
+
         #[cfg(feature = "tls")]
         if let Some(server) = self.server() {
             server.tls.system_roots.expire();
@@ -118,6 +122,10 @@ impl Endpoint {
             #[cfg(feature = "testing")]
             Self::Memory(_) => None,
         }
+    }
+
+    fn credentials(&self) -> Option<&Arc<CredentialsCache>> {
+        self.server()?.credentials.as_ref()
     }
 
     fn modified(&self, change: impl FnOnce(&mut Server)) -> Self {
@@ -301,21 +309,28 @@ impl Endpoint {
             let password = endpoint.password().map(str::to_owned);
             bounded(timeout, password, handshake(endpoint)).map_err(|fault| self.attribute(fault))
         };
-        let Some(cache) = self.server().and_then(|server| server.credentials.as_ref()) else {
+        let Some(cache) = self.credentials() else {
             return attempt(self.clone()).await;
         };
 
-        let using = |credentials: &Credentials| self.with_credentials(credentials);
-        cache.refresh();
+        let attempt = |credentials: &Credentials| {
+            attempt(self.with_credentials(credentials)).map_err(|fault| match cache.has_tokens() {
+                true => fault.of_token(),
+                false => fault,
+            })
+        };
+        let excuse = |fault: Fault| fault.unless_rotating(cache);
+
+        cache.refresh(clock::now());
         if let Ok(fresh) = cache.refreshed(PROVIDER_HEAD_START).await {
-            return attempt(using(&fresh)).await;
+            return attempt(&fresh).await.map_err(excuse);
         }
 
         // The provider is slow or failing. Fresh credentials can help only if the server refuses
         // the previous login, or presents a certificate that the previous pins do not match.
         let mut untrusted = None;
         if let Some(previous) = cache.latest() {
-            match attempt(using(&previous)).await {
+            match attempt(&previous).await {
                 Err(fault) if fault.kind() == FaultKind::Auth => {}
                 Err(fault) if fault.kind() == FaultKind::Untrusted => untrusted = Some(fault),
                 outcome => return outcome,
@@ -323,7 +338,7 @@ impl Endpoint {
         }
 
         match cache.refreshed(timeout).await {
-            Ok(fresh) => attempt(using(&fresh)).await,
+            Ok(fresh) => attempt(&fresh).await.map_err(excuse),
             Err(cause) => Err(untrusted
                 .unwrap_or_else(|| Fault::with_detail(FaultKind::Credentials, one_line(&cause)))),
         }
@@ -341,7 +356,7 @@ impl Endpoint {
         timeout: Duration,
         handshake: impl Fn(Self) -> F,
     ) -> Result<T, Fault> {
-        let cache = self.server().and_then(|server| server.credentials.as_ref());
+        let cache = self.credentials();
         let mut credentials = cache.and_then(|cache| cache.latest()).unwrap_or_default();
         let mut unasked_provider = cache;
 
@@ -359,7 +374,7 @@ impl Endpoint {
             let Some(cache) = unasked_provider.take() else {
                 return Err(fault);
             };
-            cache.refresh();
+            cache.refresh(clock::now());
             match cache.refreshed(timeout).await {
                 Ok(fresh) if fresh.parameters.differ_from(&credentials.parameters) => {
                     credentials = fresh;

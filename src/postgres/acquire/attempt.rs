@@ -115,7 +115,10 @@ impl Acquisition<'_> {
         });
         let limit = self.time_limit().saturating_add(GRACE);
         let result = self.pool.await_login(self.began, limit, checkout).await;
-        let result = result.unwrap_or_else(|| Err(Fault::new(FaultKind::Timeout)));
+        let result = result.unwrap_or_else(|| {
+            let provider = self.pool.awaited_provider();
+            Err(provider.unwrap_or(Fault::new(FaultKind::Timeout)))
+        });
 
         // A stated limit refuses the request itself. A default one gives way, until the server refuses.
         result.map_err(|fault| {

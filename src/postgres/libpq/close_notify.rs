@@ -24,11 +24,17 @@ pub(super) struct Stream {
 /// The session's side of the stream.
 pub(crate) struct CloseNotify(Weak<Shared>);
 
-pub(super) fn share(stream: impl TlsStream + Send + 'static) -> (Stream, CloseNotify) {
-    let shared: Arc<Shared> = Arc::new(Mutex::new(Box::pin(stream)));
-    let close_notify = CloseNotify(Arc::downgrade(&shared));
-    let process = process::id();
-    (Stream { shared, process }, close_notify)
+impl Stream {
+    pub(super) fn new(stream: impl TlsStream + Send + 'static) -> Self {
+        Self {
+            shared: Arc::new(Mutex::new(Box::pin(stream))),
+            process: process::id(),
+        }
+    }
+
+    pub(super) fn close_notify(&self) -> CloseNotify {
+        CloseNotify(Arc::downgrade(&self.shared))
+    }
 }
 
 impl CloseNotify {

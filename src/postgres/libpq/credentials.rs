@@ -5,11 +5,12 @@
 //! 2. A password from the masters file goes only to the server that the file names with it.
 
 use super::conninfo::{self, Params};
-use crate::config::credentials::{CredentialsCache, Provider};
+use crate::config::credentials::{CredentialsCache, NO_ANSWER_YET, Provider};
 use crate::config::{Credentials, MasterList};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::one_line;
-use crate::sys::lock;
+use crate::quorum::Moment;
+use crate::sys::{clock, lock};
 use std::future::ready;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -24,6 +25,8 @@ pub(crate) struct Rotation {
     cache: Arc<CredentialsCache>,
     /// Present with a masters file.
     history: Option<Mutex<History>>,
+    /// The start of the latest call without which a login could not go on.
+    awaited_call: Mutex<Option<Moment>>,
 }
 
 impl Rotation {
@@ -31,44 +34,63 @@ impl Rotation {
         Self {
             cache: Arc::new(CredentialsCache::with_latest(provider, 0, address, None)),
             history: None,
+            awaited_call: Mutex::default(),
         }
     }
 
     /// `url` is what `file` held at first. It stays in use until the file has a new login.
     pub(crate) fn of_masters_file(file: PathBuf, url: String, address: String) -> Self {
         let provider = Provider::new(move |_| ready(read_login(&file, &url).map_err(Into::into)));
+        let provider = provider.for_masters_file();
         let of_url = Some(Credentials::default());
         Self {
             cache: Arc::new(CredentialsCache::with_latest(provider, 0, address, of_url)),
             history: Some(Mutex::default()),
+            awaited_call: Mutex::default(),
         }
     }
 
+    /// Names the provider, if logins cannot go on until it answers.
+    pub(crate) fn awaited_provider(&self) -> Option<Fault> {
+        let call = (*lock(&self.awaited_call))?;
+        (self.cache.asked_at() == Some(call)).then(|| unavailable(NO_ANSWER_YET))
+    }
+
     /// Connects with the current credentials.
-    ///
-    /// A slow or failing provider is awaited, for up to `timeout`, only if the previous ones are refused.
     pub(super) async fn connect<T, F: Future<Output = Result<T, Fault>>>(
+        &self,
+        timeout: Duration,
+        connect_as: impl Fn(Credentials) -> F,
+    ) -> Result<T, Fault> {
+        let outcome = self.refresh_and_connect(timeout, connect_as).await;
+        outcome
+            .inspect(|_| self.cache.handle_accepted())
+            .map_err(|fault| fault.unless_rotating(&self.cache))
+    }
+
+    /// A slow or failing provider is awaited only if the previous credentials are refused.
+    async fn refresh_and_connect<T, F: Future<Output = Result<T, Fault>>>(
         &self,
         timeout: Duration,
         connect_as: impl Fn(Credentials) -> F,
     ) -> Result<T, Fault> {
         let connect_as = |login| self.connect_or_fall_back(login, &connect_as);
 
-        self.cache.refresh();
+        self.cache.refresh(clock::now());
+        let Some(previous) = self.cache.latest() else {
+            let fresh = self.await_provider(timeout).await;
+            return connect_as(fresh.map_err(|cause| unavailable(&cause))?).await;
+        };
         if let Ok(fresh) = self.cache.refreshed(PROVIDER_HEAD_START).await {
             return connect_as(fresh).await;
         }
 
-        let Some(previous) = self.cache.latest() else {
-            let fresh = self.cache.refreshed(timeout).await;
-            return connect_as(fresh.map_err(|cause| unavailable(&cause))?).await;
-        };
         let refusal = match connect_as(previous.clone()).await {
             Err(fault) if may_refuse_login(&fault) => fault,
             outcome => return outcome,
         };
 
-        match self.cache.refreshed(timeout).await {
+        match self.await_provider(timeout).await {
             Ok(fresh) if fresh != previous => connect_as(fresh).await,
             // A provider may recover, so a wait goes on. A broken file needs an operator.
             Err(cause) if refusal.kind() == FaultKind::Auth => Err(match self.history.is_some() {
@@ -77,6 +99,16 @@ impl Rotation {
             }),
             Ok(_) | Err(_) => Err(refusal),
         }
+    }
+
+    /// `timeout` counts from the start of the call, so that a hung one does not cost each login as much.
+    async fn await_provider(&self, timeout: Duration) -> Result<Credentials, String> {
+        let call = self.cache.asked_at();
+        *lock(&self.awaited_call) = call;
+
+        let age = call.map_or(Duration::ZERO, |began| clock::now().since(began));
+        let time_left = timeout.max(PROVIDER_HEAD_START).saturating_sub(age);
+        self.cache.refreshed(time_left).await
     }
 
     /// Tries `login`, and the last accepted one from the masters file if the server refuses it.

@@ -2,7 +2,7 @@
 
 use super::transport::{Connection, Handshake, Socket, Target};
 use super::worker::Worker;
-use crate::master::{Fault, FaultKind};
+use crate::master::{Fault, FaultKind, Reason};
 use crate::postgres::fault::{from_io, with_timeout};
 use crate::postgres::session::Session;
 use crate::sys::clock;
@@ -75,6 +75,9 @@ pub(super) fn is_refusal(fault: &Fault) -> bool {
 
 /// Whether a plaintext login may have failed for its lack of TLS.
 pub(super) fn may_require_tls(fault: &Fault) -> bool {
-    // 28000 is the code for any refusal but that of a password.
-    is_refusal(fault) && (fault.kind() == FaultKind::Server || fault.to_string().contains("28000"))
+    let is_unauthorized = matches!(
+        Reason::of(fault),
+        Some(Reason::NoHbaRule | Reason::NotAuthorized)
+    );
+    is_refusal(fault) && (fault.kind() == FaultKind::Server || is_unauthorized)
 }

@@ -1,12 +1,16 @@
 //! Connects to a server as libpq does: its settings, transports and TLS.
 
+mod authentication;
 pub(super) mod close_notify;
 pub(super) mod config;
 pub(super) mod connect;
 pub(super) mod conninfo;
 pub(super) mod credentials;
+mod greeting;
 mod login;
+mod negotiation;
 pub(super) mod optional_tls;
+mod paths;
 mod pooler;
 #[cfg(feature = "tls")]
 pub(super) mod revocation;

@@ -1,36 +1,34 @@
 //! `sslmode=prefer` and `allow`: unverified TLS or plaintext, and the other if the first one fails.
 //!
 //! Invariants:
-//! 1. If a plaintext login would succeed, so does the login here. libpq falls back after a failed
-//!    handshake or a refusal; this also falls back after an error of the client, such as a missing password.
-//! 2. The time spent on TLS counts against no timeout. It is excused only once the server has
+//! 1. Plaintext follows a refusal of TLS, of the handshake or of the authentication, as in libpq. It also
+//!    follows an error of the client, such as a missing password, and a [test of the path](super::stall).
+//! 2. A password that the server has accepted over TLS is not sent again.
+//! 3. The time spent on TLS counts against no timeout. It is excused only once the server has
 //!    answered, so a silent server fails as early as without TLS.
-//! 3. Logins begin in plaintext once a path has [stalled](super::stall) TLS.
-//!
-//! The request for TLS is sent here, because the driver reveals neither its answer nor its duration.
+//! 4. Logins begin in plaintext while a path stalls TLS.
 
+use super::authentication::Authentication;
 use super::close_notify;
+use super::greeting::Greeting;
 use super::login::{Login, Opened, is_refusal, may_require_tls};
-use super::stall::{HEAD_START, Paths};
-use super::transport::{Connection, Handshake, Socket, into_stream};
-use crate::master::{Fault, FaultKind};
-use crate::postgres::fault::{from_io, from_postgres, with_timeout};
+use super::negotiation::{Failure, negotiate, request_tls};
+use super::paths::Paths;
+use super::stall::negotiate_or_test;
+use super::transport::{Connection, Handshake, Socket};
+use crate::master::{Fault, FaultKind, Reason};
+use crate::postgres::fault::from_postgres;
 use crate::postgres::session::Session;
 use crate::quorum::Moment;
 use crate::sys::{clock, lock};
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use std::ops::ControlFlow;
 use std::sync::Mutex;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_postgres::config::{SslMode, SslNegotiation};
-use tokio_postgres::tls::{MakeTlsConnect, TlsConnect, TlsStream};
-use tokio_postgres::{CancelToken, Client, Config, NoTls};
+use tokio_postgres::tls::{TlsConnect, TlsStream};
+use tokio_postgres::{CancelToken, Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
-
-/// The protocol's `SSLRequest`: its length, and the code 1234.5679.
-const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// What is tried first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,21 +38,11 @@ pub(crate) enum Preference {
 }
 
 pub(crate) struct OptionalTls {
-    connector: MakeRustlsConnect,
+    pub(super) connector: MakeRustlsConnect,
     preference: Preference,
     /// When a login last reported the time that TLS has cost it, and that time.
     delay: Mutex<(Moment, Duration)>,
-    paths: Paths,
-}
-
-/// Why there is no session over TLS.
-enum Failure {
-    /// The connection can still be used in plaintext.
-    NotOffered(Opened),
-    Handshake(Fault),
-    Login(Fault),
-    /// Plaintext would fail in the same way.
-    Unrelated(Fault),
+    pub(super) paths: Paths,
 }
 
 impl OptionalTls {
@@ -80,7 +68,7 @@ impl OptionalTls {
     }
 
     /// Excuses the time since `began`. Of overlapping logins, the slowest counts.
-    fn excuse(&self, began: Moment) {
+    pub(super) fn excuse(&self, began: Moment) {
         let now = clock::now();
         let mut latest = lock(&self.delay);
         let (reported, delay) = *latest;
@@ -101,7 +89,8 @@ impl OptionalTls {
             Ok(session) => return Ok(session),
             Err(Failure::NotOffered(opened)) => return login.in_plaintext(opened).await,
             Err(Failure::Unrelated(fault)) => return Err(fault),
-            Err(failure @ (Failure::Handshake(_) | Failure::Login(_))) => failure,
+            Err(Failure::Silent) => return Err(Fault::new(FaultKind::Timeout)),
+            Err(failure) => failure,
         };
 
         self.excuse(began);
@@ -119,79 +108,33 @@ impl OptionalTls {
         session.map_err(|failure| explain(failure, refusal))
     }
 
-    /// Logs in over TLS, or in plaintext if the path stalls that.
+    /// Logs in over TLS, or completes the greeting if the server turns out to have none.
     async fn over_tls(&self, login: &Login<'_>) -> Result<Session, Failure> {
-        let mut opened = login.open().await.map_err(Failure::Unrelated)?;
-        let head_start = HEAD_START.min(opened.time_left / 2);
-
+        let opened = login.open().await.map_err(Failure::Unrelated)?;
         let began = clock::now();
-        let in_its_place = |plaintext: Result<Session, Fault>| {
+        let mut greeting = Greeting::new(login);
+
+        let outcome = negotiate_or_test(self, login, opened, &mut greeting).await;
+        if matches!(outcome, Err(Failure::NotOffered(_))) && greeting.is_open() {
+            // A proxy may have only one place for both connections.
+            drop(outcome);
+            let session = greeting.finish().await;
             self.excuse(began);
-            plaintext.map_err(Failure::Unrelated)
-        };
-
-        let request = async move {
-            let request = request_tls(&mut opened.stream);
-            let is_offered = with_timeout(opened.time_left, request).await?;
-            self.excuse(began);
-            if !is_offered {
-                self.paths.handle_negotiated(&login.target);
-            }
-            Ok((opened, is_offered))
-        };
-        let is_refused = |reply: &Result<(Opened, bool), Fault>| matches!(reply, Ok((_, false)));
-        let reply = match self
-            .paths
-            .race(login, head_start, request, is_refused)
-            .await
-        {
-            ControlFlow::Continue(reply) => reply,
-            ControlFlow::Break(outcome) => return in_its_place(outcome),
-        };
-        let (opened, is_offered) = reply.map_err(|fault| classify(fault, Failure::Handshake))?;
-        if !is_offered {
-            return Err(Failure::NotOffered(opened));
+            return session.map_err(Failure::Unrelated);
         }
+        greeting.close().await;
 
-        // The rest of the timeout may allow for only one round trip, and a handshake takes up to two.
-        let round_trips = clock::now().since(began).saturating_mul(2);
-        let limit = opened.time_left.saturating_add(round_trips);
-        let head_start = head_start.saturating_add(round_trips);
-
-        let Ok(tls) = MakeTlsConnect::<Socket>::make_tls_connect(
-            &mut self.connector.clone(),
-            &login.target.name,
-        );
-        let socket = opened.stream;
-        let handshake = async move { tls.connect(socket).await.map_err(from_io) };
-        let handshake = login.worker.run(limit, handshake);
-        let stream = match self
-            .paths
-            .race(login, head_start, handshake, |_| false)
-            .await
-        {
-            ControlFlow::Continue(stream) => stream,
-            ControlFlow::Break(outcome) => return in_its_place(outcome),
-        };
-        if matches!(&stream, Err(fault) if fault.kind() == FaultKind::Timeout) {
-            self.paths.handle_timeout(&login.target);
-        }
-        let (stream, close_notify) = close_notify::share(stream.map_err(Failure::Handshake)?);
-        self.paths.handle_negotiated(&login.target);
-
-        let encrypted = Opened {
-            stream,
-            duplicate: opened.duplicate,
-            time_left: opened.time_left,
-        };
+        let encrypted = outcome?;
         self.excuse(began);
+        log_in_encrypted(login, encrypted).await
+    }
 
-        let mut session = login
-            .finish(encrypted, start_encrypted)
-            .await
-            .map_err(|fault| classify(fault, Failure::Login))?;
-        session.optional_tls = Some(close_notify);
-        Ok(session)
+    /// Negotiates and hangs up, to see whether a path still stalls.
+    pub(super) async fn retest(&self, login: &Login<'_>, limit: Duration) {
+        if let Ok(opened) = login.open().await {
+            let outcome = negotiate(&self.connector, login, opened, limit, drop).await;
+            self.paths.handle_outcome(&login.target, &outcome);
+        }
     }
 
     /// Cancels the statement of a session that [`log_in`](Self::log_in) has encrypted.
@@ -211,39 +154,37 @@ impl OptionalTls {
     }
 }
 
-/// Returns whether the server offers TLS. It reads one byte, so no plaintext can enter the session.
-async fn request_tls(socket: &mut Socket) -> Result<bool, Fault> {
-    socket.write_all(&TLS_REQUEST).await.map_err(from_io)?;
-    match socket.read_u8().await.map_err(from_io)? {
-        b'S' => Ok(true),
-        b'N' => Ok(false),
-        b'E' => Err(read_error(socket).await),
-        _ => Err(Fault::with_detail(
-            FaultKind::Protocol,
-            "invalid reply to the request for TLS",
-        )),
-    }
-}
+async fn log_in_encrypted(
+    login: &Login<'_>,
+    opened: Opened<close_notify::Stream>,
+) -> Result<Session, Failure> {
+    let authentication = Authentication::default();
+    let start = |config, stream| start_encrypted(config, stream, authentication.clone());
 
-/// Reads the rest of an `ErrorResponse`. The driver parses one only in a login, so this begins one
-/// that sends nothing.
-async fn read_error(socket: &mut Socket) -> Fault {
-    let stream = tokio::io::join(b"E".as_slice().chain(socket), tokio::io::sink());
-    let login = Config::new().user("none").connect_raw(stream, NoTls).await;
-    login.map_or_else(from_postgres, |_| Fault::new(FaultKind::Protocol))
+    let session = login.finish(opened, start).await;
+    session.map_err(|fault| match authentication.is_accepted() {
+        true => Failure::Unrelated(fault),
+        false => Failure::classify(fault, Failure::Login),
+    })
 }
 
 async fn start_encrypted(
     mut config: Config,
-    stream: impl TlsStream + Unpin + Send + 'static,
+    stream: close_notify::Stream,
+    authentication: Authentication,
 ) -> Result<(Client, Connection), Fault> {
     // With these settings the driver sends no request of its own, here or for a cancellation.
     config.ssl_mode(SslMode::Require);
     config.ssl_negotiation(SslNegotiation::Direct);
 
+    let close_notify = stream.close_notify();
+    let stream = authentication.watch(stream);
     let started = config.connect_raw(stream, Established).await;
     let (client, connection) = started.map_err(from_postgres)?;
-    Ok((client, into_stream(connection)))
+
+    let mut connection = Connection::new(connection);
+    connection.close_notify = Some(close_notify);
+    Ok((client, connection))
 }
 
 /// Passes an encrypted stream to the driver as such, so that SCRAM can bind to its channel.
@@ -259,36 +200,25 @@ impl<S: TlsStream + Unpin> TlsConnect<S> for Established {
     }
 }
 
-/// Wraps the fault of a `step`, unless it cannot be due to TLS.
-fn classify(fault: Fault, step: fn(Fault) -> Failure) -> Failure {
-    use FaultKind::{Loading, Pooled, Timeout, WrongPlace};
-    match fault.is_server_full || matches!(fault.kind(), Loading | Pooled | Timeout | WrongPlace) {
-        true => Failure::Unrelated(fault),
-        false => step(fault),
-    }
-}
-
-/// Whether no rule admits this kind of connection. The file's name is in every translation.
 fn lacks_rule(fault: &Fault) -> bool {
-    fault.to_string().contains("pg_hba.conf")
+    Reason::of(fault) == Some(Reason::NoHbaRule)
 }
 
 /// Of two failed logins, picks the fault that the user has to act on.
 ///
 /// If the server accepts only one kind of connection, that is the fault of this kind.
 fn explain(over_tls: Failure, in_plaintext: Fault) -> Fault {
-    use FaultKind::{ConnectionLost, Timeout};
-
     if !may_require_tls(&in_plaintext) {
         return in_plaintext;
     }
 
     match over_tls {
-        Failure::NotOffered(_) => in_plaintext,
+        Failure::NotOffered(_) | Failure::Stalled => in_plaintext,
         Failure::Login(fault) if lacks_rule(&fault) && !lacks_rule(&in_plaintext) => in_plaintext,
         Failure::Login(fault) | Failure::Unrelated(fault) => fault,
         // A refusal would end every wait, which a broken connection must not.
-        Failure::Handshake(fault) if matches!(fault.kind(), ConnectionLost | Timeout) => fault,
+        Failure::Broken(fault) => fault,
+        Failure::Silent => Fault::new(FaultKind::Timeout),
         Failure::Handshake(fault) => {
             in_plaintext.followed_by(&format!("the TLS handshake failed too: {fault}"))
         }

@@ -1,103 +1,164 @@
-//! Detects a path that passes plaintext but stalls TLS, such as one that drops large packets.
+//! Tests for a path that passes plaintext but not TLS, such as one that drops large packets.
 //!
-//! If a step of the negotiation is late, a plaintext login starts beside it.
+//! If a negotiation is late or breaks, a [greeting](super::greeting) and a second negotiation follow.
 //!
 //! Invariants:
-//! 1. A path stalls TLS only if that login succeeds before the step ends. Silence is no evidence.
-//! 2. Once a host has completed a negotiation, even by refusing TLS, no login to it races until a
-//!    handshake times out. So a server that becomes slow gets no extra connections.
-//! 3. No login waits for a second connection while it keeps an unused one open. A proxy may have only
-//!    one place for both.
+//! 1. The path is to blame only if the server answers the greeting, and a negotiation that begins after
+//!    that answer fails too. One connection is no evidence, since the server may have been waking up.
+//! 2. No password leaves during the test.
+//! 3. The first negotiation goes on until the verdict, and ends the test if it completes. The other
+//!    connections may be queued behind it at a proxy.
+//! 4. Once a host has negotiated, lateness starts no test until a handshake times out. So a server that
+//!    becomes slow gets no extra connections.
 
-use super::login::{Login, may_require_tls};
-use super::transport::Target;
+use super::greeting::Greeting;
+use super::login::{Login, Opened};
+use super::negotiation::{Failure, Negotiated, negotiate};
+use super::optional_tls::OptionalTls;
 use crate::master::{Fault, FaultKind};
-use crate::postgres::session::Session;
-use crate::sys::lock;
-use futures_util::future::{Either, select};
-use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use crate::quorum::Moment;
+use crate::sys::clock;
+use std::future::pending;
 use std::pin::pin;
-use std::sync::Mutex;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::sync::SetOnce;
+use tokio::time::{sleep, timeout};
 
-/// How long a step runs alone. It exceeds a round trip between continents, so a healthy server rarely
-/// sees a second connection.
-pub(super) const HEAD_START: Duration = Duration::from_millis(500);
+/// When a step is late. It exceeds a round trip between continents, so a healthy server rarely sees a
+/// second connection.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// A server that has paused or is overloaded answers both connections at about the same time. The
+/// first negotiation gets at least this long to complete, which saves a third connection.
+const CATCH_UP: Duration = Duration::from_millis(100);
+/// How often a test excuses its time. Any wait that gets so far is longer.
+const EXCUSE_EVERY: Duration = Duration::from_millis(50);
 
-/// What a handle has seen of the path to each host and port.
-#[derive(Default)]
-pub(super) struct Paths(Mutex<BTreeMap<(String, u16), Path>>);
+/// Negotiates on `opened` or on a second connection. Fails as `Stalled` or `Broken` only with a verdict.
+pub(super) async fn negotiate_or_test(
+    tls: &OptionalTls,
+    login: &Login<'_>,
+    opened: Opened,
+    greeting: &mut Greeting<'_>,
+) -> Negotiated {
+    let test = PathTest {
+        tls,
+        login,
+        began: clock::now(),
+        patience: PATIENCE.min(opened.time_left / 2),
+        round_trips: SetOnce::new(),
+        first_fault: SetOnce::new(),
+        answered: SetOnce::new(),
+    };
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Path {
-    Negotiates,
-    Stalls,
+    let outcome = tokio::select! {
+        biased;
+        outcome = test.negotiate_first(opened) => outcome,
+        outcome = Box::pin(test.run(greeting)) => outcome,
+    };
+    tls.paths.handle_outcome(&login.target, &outcome);
+    outcome
 }
 
-impl Paths {
-    pub(super) fn stalls(&self, target: &Target) -> bool {
-        self.get(target) == Some(Path::Stalls)
+struct PathTest<'a> {
+    tls: &'a OptionalTls,
+    login: &'a Login<'a>,
+    began: Moment,
+    patience: Duration,
+    /// The further time for the first handshake, once its request has a reply.
+    round_trips: SetOnce<Duration>,
+    /// Set if the first negotiation has ended in a way that proves nothing.
+    first_fault: SetOnce<Fault>,
+    /// Set once the server has answered the greeting.
+    answered: SetOnce<()>,
+}
+
+impl PathTest<'_> {
+    /// Returns only an outcome that makes the test needless.
+    async fn negotiate_first(&self, opened: Opened) -> Negotiated {
+        let Self { tls, login, .. } = self;
+        let limit = opened.time_left;
+        let on_reply = |round_trips| {
+            tls.excuse(self.began);
+            self.round_trips.set(round_trips).unwrap_or(());
+        };
+
+        let fault = match negotiate(&tls.connector, login, opened, limit, on_reply).await {
+            Err(Failure::Broken(fault)) => fault,
+            Err(Failure::Stalled) => {
+                tls.paths.handle_timeout(&login.target);
+                Fault::new(FaultKind::Timeout)
+            }
+            Err(Failure::Silent) if self.answered.initialized() => Fault::new(FaultKind::Timeout),
+            outcome => return outcome,
+        };
+
+        self.first_fault.set(fault).unwrap_or(());
+        pending().await
     }
 
-    pub(super) fn handle_negotiated(&self, target: &Target) {
-        lock(&self.0).insert(key(target), Path::Negotiates);
+    async fn run(&self, greeting: &mut Greeting<'_>) -> Negotiated {
+        tokio::select! {
+            biased;
+            _ = self.first_fault.wait() => {}
+            () = self.until_late() => {}
+        }
+
+        let sent = clock::now();
+        if greeting.send().await {
+            self.answered.set(()).unwrap_or(());
+            let second = self.negotiate_again(greeting, clock::now().since(sent));
+            if let Some(outcome) = self.excused(second).await {
+                return outcome;
+            }
+        }
+
+        // Without a verdict, the login ends as its first negotiation does.
+        Err(Failure::Unrelated(self.first_fault.wait().await.clone()))
     }
 
-    /// The path may have changed, so the next login races again.
-    pub(super) fn handle_timeout(&self, target: &Target) {
-        lock(&self.0).remove(&key(target));
+    async fn until_late(&self) {
+        if let Ok(round_trips) = timeout(self.patience, self.round_trips.wait()).await {
+            sleep(self.patience.saturating_add(*round_trips)).await;
+        }
+        if self.tls.paths.negotiates(&self.login.target) {
+            pending::<()>().await;
+        }
     }
 
-    fn get(&self, target: &Target) -> Option<Path> {
-        lock(&self.0).get(&key(target)).copied()
-    }
-
-    /// Continues with the outcome of `step`, or breaks with that of a plaintext login.
-    ///
-    /// If an outcome `rules_out_tls`, a login that has begun is finished: it may have taken the server's last slot.
-    /// That outcome must own its connection, which is closed first.
-    pub(super) async fn race<T>(
+    /// Returns `None` if the outcome proves nothing. A server that was slow to answer gets more time.
+    async fn negotiate_again(
         &self,
-        login: &Login<'_>,
-        head_start: Duration,
-        step: impl Future<Output = T>,
-        rules_out_tls: impl FnOnce(&T) -> bool,
-    ) -> ControlFlow<Result<Session, Fault>, T> {
-        let mut step = pin!(step);
-        if let Ok(outcome) = timeout(head_start, &mut step).await {
-            return ControlFlow::Continue(outcome);
-        }
-        if self.get(&login.target) == Some(Path::Negotiates) {
-            return ControlFlow::Continue(step.await);
-        }
+        greeting: &mut Greeting<'_>,
+        answer_time: Duration,
+    ) -> Option<Negotiated> {
+        let Self { tls, login, .. } = self;
+        let limit = self.patience.saturating_add(answer_time.saturating_mul(2));
 
-        // Boxed, since few logins get here.
-        let plaintext = Box::pin(async { login.in_plaintext(login.open().await?).await });
-        match select(step, plaintext).await {
-            Either::Left((outcome, plaintext)) if rules_out_tls(&outcome) => {
-                drop(outcome);
-                ControlFlow::Break(plaintext.await)
+        if !self.first_fault.initialized() {
+            sleep(CATCH_UP.saturating_add(answer_time)).await;
+        }
+        greeting.close().await;
+
+        let opened = login.open().await.ok()?;
+        match negotiate(&tls.connector, login, opened, limit, drop).await {
+            Err(Failure::Silent | Failure::Stalled) => {
+                tls.paths.handle_stall(&login.target, limit, clock::now());
+                tls.paths
+                    .stalls(&login.target)
+                    .then_some(Err(Failure::Stalled))
             }
-            Either::Left((outcome, _)) => ControlFlow::Continue(outcome),
-            Either::Right((Err(fault), _)) if is_verdict(&fault) => ControlFlow::Break(Err(fault)),
-            Either::Right((Err(_), step)) => ControlFlow::Continue(step.await),
-            Either::Right((Ok(session), _)) => {
-                let mut paths = lock(&self.0);
-                paths.entry(key(&login.target)).or_insert(Path::Stalls);
-                ControlFlow::Break(Ok(session))
+            outcome => Some(outcome),
+        }
+    }
+
+    /// Awaits `work`, and meanwhile keeps the waits for this login from ending.
+    async fn excused<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            self.tls.excuse(self.began);
+            if let Ok(output) = timeout(EXCUSE_EVERY, &mut work).await {
+                return output;
             }
         }
     }
-}
-
-/// Whether the server has refused a plaintext login for a reason that TLS would not remove.
-fn is_verdict(fault: &Fault) -> bool {
-    use FaultKind::{Auth, Loading, Pooled, Server, WrongPlace};
-    matches!(fault.kind(), Auth | Loading | Pooled | Server | WrongPlace) && !may_require_tls(fault)
-}
-
-fn key(target: &Target) -> (String, u16) {
-    (target.name.clone(), target.port)
 }

@@ -1,5 +1,6 @@
 //! Builds the rustls connector from libpq's TLS settings.
 
+use super::close_notify::{self, CloseNotify};
 use super::config::TlsSettings;
 use super::revocation::RevocationLists;
 use super::transport::{Connection, Handshake, Pending, Socket};
@@ -7,15 +8,19 @@ use crate::config::features::crypto_provider;
 use crate::config::read_file;
 use crate::config::verifier::{ChainCheck, certificates, client_config};
 use crate::master::{Fault, FaultKind};
-use crate::postgres::fault::from_io;
+use crate::postgres::fault::{from_io, from_postgres};
 use crate::sys::{blocking, limit};
+use futures_util::future::BoxFuture;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, Error, RootCertStore, SupportedProtocolVersion};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use tokio::sync::oneshot;
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{CancelToken, Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -40,7 +45,7 @@ pub(crate) fn handshake(settings: &TlsSettings, pem: Pem) -> Result<Box<dyn Hand
 }
 
 /// Also returns whether it checks revocation lists.
-fn connector(settings: &TlsSettings, mut pem: Pem) -> Result<(MakeRustlsConnect, bool), String> {
+fn connector(settings: &TlsSettings, mut pem: Pem) -> Result<(Verified, bool), String> {
     if let (None, Some((cert, key))) = (&pem.identity, &settings.identity) {
         pem.identity = Some((read("sslcert", cert)?, read("sslkey", key)?));
     }
@@ -54,7 +59,7 @@ fn connector(settings: &TlsSettings, mut pem: Pem) -> Result<(MakeRustlsConnect,
     let chain_check = authorities.map(|check| Box::new(check) as _);
     let identity = pem.identity.as_ref();
     let config = client_config(&settings.pins, chain_check, identity, versions(settings))?;
-    Ok((finish(config, settings), has_lists))
+    Ok((Verified(finish(config, settings)), has_lists))
 }
 
 pub(super) fn versions(settings: &TlsSettings) -> &'static [&'static SupportedProtocolVersion] {
@@ -81,11 +86,58 @@ pub(crate) fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
         .map_err(|error| format!("cannot read {key} (PG{variable}): {error}"))
 }
 
+/// Leaves the negotiation to the driver, but keeps the means to close the stream properly.
+struct Verified(MakeRustlsConnect);
+
+impl Handshake for Verified {
+    fn start<'a>(
+        &'a self,
+        config: Config,
+        socket: Socket,
+        host: &'a str,
+    ) -> Pending<'a, (Client, Connection)> {
+        Box::pin(async move {
+            let Ok(tls) = MakeTlsConnect::<Socket>::make_tls_connect(&mut self.0.clone(), host);
+            let (sender, mut receiver) = oneshot::channel();
+            let started = config.connect_raw(socket, Sharing { tls, sender }).await;
+            let (client, connection) = started.map_err(from_postgres)?;
+
+            let mut connection = Connection::new(connection);
+            connection.close_notify = receiver.try_recv().ok();
+            Ok((client, connection))
+        })
+    }
+
+    fn cancel<'a>(&'a self, token: CancelToken, socket: Socket, host: &'a str) -> Pending<'a, ()> {
+        self.0.cancel(token, socket, host)
+    }
+}
+
+/// One handshake, which sends back the session's side of its stream.
+struct Sharing {
+    tls: <MakeRustlsConnect as MakeTlsConnect<Socket>>::TlsConnect,
+    sender: oneshot::Sender<CloseNotify>,
+}
+
+impl TlsConnect<Socket> for Sharing {
+    type Stream = close_notify::Stream;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Stream>>;
+
+    fn connect(self, socket: Socket) -> Self::Future {
+        Box::pin(async move {
+            let stream = close_notify::Stream::new(self.tls.connect(socket).await?);
+            drop(self.sender.send(stream.close_notify()));
+            Ok(stream)
+        })
+    }
+}
+
 /// Reads the files for each connection, as libpq does, because revocation lists expire.
 struct Reloading(Arc<(TlsSettings, Pem)>);
 
 impl Reloading {
-    async fn load(&self) -> Result<MakeRustlsConnect, Fault> {
+    async fn load(&self) -> Result<Verified, Fault> {
         let inputs = Arc::clone(&self.0);
         let load = move || match connector(&inputs.0, inputs.1.clone()) {
             Ok((connector, _)) => Ok(connector),

@@ -4,6 +4,7 @@
 //! The descriptor is needed for [`Guard::socket`](crate::postgres::Guard::socket), and the local address for
 //! detecting proxies.
 
+use super::close_notify::CloseNotify;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, from_postgres};
 use crate::sys::blocking::resolve;
@@ -163,8 +164,27 @@ pub(super) async fn first_success<T>(
     }
 }
 
-/// Performs a connection's I/O until it ends, and yields the server's notices.
-pub(crate) type Connection = BoxStream<'static, Result<AsyncMessage, tokio_postgres::Error>>;
+/// A connection whose login has succeeded.
+pub(crate) struct Connection {
+    /// Performs its I/O until it ends, and yields the server's notices.
+    pub(crate) messages: BoxStream<'static, Result<AsyncMessage, tokio_postgres::Error>>,
+    /// Present if a built-in connector has encrypted it.
+    pub(crate) close_notify: Option<CloseNotify>,
+}
+
+impl Connection {
+    pub(super) fn new<S, T>(mut connection: tokio_postgres::Connection<S, T>) -> Self
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        Self {
+            messages: poll_fn(move |cx| connection.poll_message(cx)).boxed(),
+            close_notify: None,
+        }
+    }
+}
+
 pub(super) type Pending<'a, T> = BoxFuture<'a, Result<T, Fault>>;
 
 /// An object-safe [`MakeTlsConnect`], so that handles are not generic over the TLS library.
@@ -194,7 +214,7 @@ where
         Box::pin(async move {
             let started = config.connect_raw(socket, tls_for(self, host)?).await;
             let (client, connection) = started.map_err(from_postgres)?;
-            Ok((client, into_stream(connection)))
+            Ok((client, Connection::new(connection)))
         })
     }
 
@@ -204,14 +224,6 @@ where
             sent.map_err(from_postgres)
         })
     }
-}
-
-pub(super) fn into_stream<S, T>(mut connection: tokio_postgres::Connection<S, T>) -> Connection
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    poll_fn(move |cx| connection.poll_message(cx)).boxed()
 }
 
 fn tls_for<T: MakeTlsConnect<Socket> + Clone>(tls: &T, host: &str) -> Result<T::TlsConnect, Fault> {

@@ -1,9 +1,9 @@
 //! Credentials from a provider: rotation, and providers that are slow or fail.
 
-use crate::support::{ms, secs};
+use crate::support::{completes, eventually, ms, secs};
 use quorumlock::config::Credentials;
 use quorumlock::{Guard, Redlock, Released};
-use quorumlock_masters::Server;
+use quorumlock_masters::{Fault, FaultRule, ScriptedMaster, Server};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -107,4 +107,80 @@ async fn the_error_of_a_provider_is_reported() {
     let redlock = builder.connect().await.unwrap();
     let error = redlock.lock("a").try_acquire().await.unwrap_err();
     assert!(error.to_string().contains("the vault is sealed"), "{error}");
+}
+
+#[tokio::test]
+async fn a_standby_outlives_three_late_rotations_but_not_a_revocation() {
+    let (server, address) = server();
+    let vault = Arc::new(Mutex::new("first"));
+    let current = Arc::clone(&vault);
+    let builder = Redlock::builder().master(address).credentials(move |_| {
+        std::future::ready(Ok(Credentials::new("app", *current.lock().unwrap())))
+    });
+    let redlock = builder.connect().await.unwrap();
+    hold(&redlock).await.release().await.unwrap();
+
+    server
+        .command(&["SET", "job", "leader", "EX", "600"])
+        .unwrap();
+    let standby = tokio::spawn(redlock.lock("job").acquire());
+    for next in ["second", "third", "fourth"] {
+        set_password(&server, next);
+        let is_refused = |error: quorumlock::Error| error.to_string().contains("WRONGPASS");
+        let attempt = || redlock.lock("a").wait(ms(200)).acquire();
+        completes(async { while !attempt().await.is_err_and(is_refused) {} }).await;
+
+        *vault.lock().unwrap() = next;
+        hold(&redlock).await.release().await.unwrap();
+    }
+    server.command(&["DEL", "job"]).unwrap();
+    drop(completes(standby).await.unwrap().unwrap());
+
+    set_password(&server, "revoked");
+    let wait = tokio::spawn(redlock.lock("other").acquire());
+    assert!(eventually(secs(30), || wait.is_finished()).await);
+    let error = wait.await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("WRONGPASS"), "{error}");
+}
+
+#[tokio::test]
+async fn err_wrongpass_is_a_refusal_only_with_a_provider() {
+    let master = ScriptedMaster::start();
+    let refusal = Fault::error("ERR WRONGPASS invalid username-password pair");
+    master.rule(FaultRule::any(refusal));
+    let url = master.url().replace("//", "//app:fixed@");
+    let builder = Redlock::builder().master(url).connect_timeout(secs(30));
+
+    let fixed = builder.clone().connect().await.unwrap();
+    let error = fixed.lock("a").try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains("server error"), "{error}");
+
+    // This is a first login, so the refusal ends the wait.
+    let builder = builder.credentials(|_| async { Ok(Credentials::new("app", "stale")) });
+    let redlock = builder.connect().await.unwrap();
+    let error = completes(redlock.lock("a").acquire()).await.unwrap_err();
+    assert!(
+        error.to_string().contains("authentication failed"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn an_oversized_login_is_refused_and_not_shown() {
+    let (_server, address) = server();
+    let long = "x".repeat(64 * 1024 + 1);
+    for login in [
+        Credentials::new("app", &long),
+        Credentials::new(&long, "first"),
+    ] {
+        let builder = Redlock::builder()
+            .master(&address)
+            .connect_timeout(secs(30));
+        let builder = builder.credentials(move |_| std::future::ready(Ok(login.clone())));
+        let redlock = builder.connect().await.unwrap();
+
+        let error = redlock.lock("a").try_acquire().await.unwrap_err();
+        let text = error.to_string();
+        assert!(text.contains("64 KiB") && !text.contains("xxx"), "{text}");
+    }
 }
