@@ -10,6 +10,7 @@ import re
 import sys
 import threading
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -228,6 +229,31 @@ def failure_of(redlock, key, cause):
 def test_bad_answer_is_explained_but_not_shown(service, key, returned, cause):
     with Redlock(service.urls, credentials=lambda: returned, **PATIENT) as redlock:
         assert "secret" not in failure_of(redlock, key, cause)
+
+
+def test_oversized_password_is_refused_but_not_shown(service, key):
+    with Redlock(service.urls, credentials=lambda: "secret" * 11_000, **PATIENT) as redlock:
+        with pytest.raises(NoQuorum, match="exceeds 64 KiB") as raised:
+            redlock.lock(key, wait=0).acquire()
+    assert "secret" not in str(raised.value)
+
+
+def test_standby_outlives_three_late_rotations(service, key):
+    (admin,) = service.admins
+    admin.set(key, "leader", ex=600)
+    cached = dict(service.tokens)
+
+    redlock = Redlock(service.urls, credentials=lambda address: ("app", cached[address]), **PATIENT)
+    with ThreadPoolExecutor() as pool, redlock:
+        standby = pool.submit(redlock.lock(key).acquire)
+        for _ in range(3):
+            redlock.lock(f"{key}:login", wait=60).acquire().release()
+            service.rotate()
+            failure_of(redlock, f"{key}:refused", "WRONGPASS")
+            cached.update(service.tokens)
+
+        admin.delete(key)
+        standby.result(60).release()
 
 
 def test_error_reaches_the_waiter_and_the_log_without_tokens(service, key, logged, caplog):
@@ -487,6 +513,62 @@ def test_provider_can_use_its_earlier_socket_and_a_subprocess(run, service, key,
     service.wait_for_extension(key)
     admin.set("finish", 1)
     child.finish("True\n")
+
+
+def test_child_inherits_no_locked_mutex_of_the_provider(run):
+    code = """
+        mutex, asked, forking = threading.Lock(), threading.Event(), threading.Event()
+        def token():
+            with mutex:
+                asked.set()
+                forking.wait()
+                time.sleep(0.2)
+            return "shared"
+
+        threading.Thread(target=redlock.status, args=[key], daemon=True).start()
+        asked.wait()
+        forking.set()
+        if os.fork() == 0:
+            assert not mutex.locked()
+            with redlock.lock(key, wait=60):
+                os._exit(0)
+        print(os.wait()[1])
+    """
+    run(code).finish("0\n")
+
+
+@pytest.mark.parametrize("library", ["", GEVENT, EVENTLET], ids=["threads", "gevent", "eventlet"])
+def test_calls_that_fork_wait_neither_for_themselves_nor_for_each_other(run, fleet, library):
+    code = f"""
+        quorumlock._forks._FORK_SECONDS = 600
+        def token():
+            time.sleep(0.1)  # The calls overlap.
+            if (child := os.fork()) == 0:
+                os._exit(0)
+            os.waitpid(child, 0)
+
+        with quorumlock.Redlock({fleet.urls}, credentials=token, **{PATIENT}).lock(key, wait=30):
+            print("locked")
+    """
+    run(code, library).expect("locked")
+
+
+def test_call_that_hangs_delays_only_one_fork(run):
+    code = """
+        asked = threading.Event()
+        def token():
+            asked.set()
+            threading.Event().wait()
+
+        threading.Thread(target=redlock.lock(key).acquire, daemon=True).start()
+        asked.wait()
+        for limit in 0.1, 600:
+            quorumlock._forks._FORK_SECONDS = limit
+            if os.fork() == 0:
+                os._exit(0)
+            print(os.wait()[1])
+    """
+    run(code).finish("0\n0\n")
 
 
 def test_providers_subprocess_blocks_no_signal(run):

@@ -17,7 +17,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
-from . import _threads
+from . import _forks, _threads
 from ._arguments import wrong_type
 from ._errors import NoQuorum
 from ._native import Client, Operation, ProviderCall
@@ -39,6 +39,8 @@ _MAX_CALLS_PER_MASTER = 4
 # The current and the previous one of the most masters that a client can have.
 _REMEMBERED_PASSWORDS = 128
 _MAX_ERROR_LENGTH = 500
+# The library's limit, which is applied here before the value is copied or remembered.
+_MAX_LOGIN_KIB = 64
 # Dots and most slashes end a word, so that hosts and paths stay readable.
 _LIKE_A_TOKEN = re.compile(
     r"""
@@ -67,6 +69,7 @@ class Credentials:
 
         started = False
         try:
+            _forks.install_hooks()
             # A thread that is started during finalization never runs.
             if not sys.is_finalizing():
                 started = _threads.start(functools.partial(self._run, calls, _spawner()))
@@ -92,7 +95,9 @@ class Credentials:
 
     def _answer(self, call: ProviderCall, unfinished: set[ProviderCall]) -> None:
         try:
-            call.answer(self._login(self._ask(call.address)))
+            with _forks.delayed():
+                returned = self._ask(call.address)
+            call.answer(self._login(returned))
         except BaseException as error:  # Such as `gevent.Timeout`.
             call.fail(self._describe(error))
             if isinstance(error, KeyboardInterrupt | SystemExit):
@@ -114,6 +119,9 @@ class Credentials:
             case _:
                 expected = "a password, (password,) or (user, password)"
                 raise TypeError(f"it must return {expected}, not {_shape(returned)}")
+
+        if max(len(user), len(password)) > _MAX_LOGIN_KIB * 1024:
+            raise ValueError(f"its user or password exceeds {_MAX_LOGIN_KIB} KiB")
 
         password = _text(password)
         if password and password not in self._passwords:

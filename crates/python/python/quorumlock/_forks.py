@@ -1,0 +1,81 @@
+"""Makes a fork wait for calls of a provider, whose mutexes would stay locked in the child.
+
+Invariants:
+1. No call begins during a fork.
+2. A call that hangs delays only one fork.
+3. A thread with a call of its own does not wait. Either the provider itself forks, or the calls are
+   greenlets, which cannot run meanwhile and go on in the child.
+"""
+
+import _thread
+import contextlib
+import functools
+import os
+import sys
+from collections.abc import Iterator
+
+from . import _clock
+
+# Enough for a request to a token service.
+_FORK_SECONDS = 2.0
+
+
+class _Call:
+    def __init__(self) -> None:
+        # Unlike `Lock` and `get_ident`, these are left alone by gevent and eventlet.
+        self.running = _thread.RLock()
+        self.thread = _thread.get_native_id()
+        self.has_delayed_a_fork = False
+
+
+class _Process:
+    def __init__(self) -> None:
+        self.forking = _thread.RLock()
+        self.calls: set[_Call] = set()
+
+
+# By process id, because a fork from C code runs no hook.
+_processes: dict[int, _Process] = {}
+
+
+@functools.cache
+def install_hooks() -> None:
+    """Hooks run in reverse order, so a late call puts the wait before those that take mutexes."""
+    if sys.platform != "win32":
+        os.register_at_fork(before=_pause, after_in_parent=_resume, after_in_child=_processes.clear)
+
+
+@contextlib.contextmanager
+def delayed() -> Iterator[None]:
+    """Delays the forks of other threads while the block runs."""
+    process = _this_process()
+    call = _Call()
+    with call.running:
+        try:
+            with process.forking:
+                process.calls.add(call)
+            yield
+        finally:
+            process.calls.discard(call)
+
+
+def _this_process() -> _Process:
+    return _processes.setdefault(os.getpid(), _Process())
+
+
+def _pause() -> None:
+    process = _this_process()
+    if any(call.thread == _thread.get_native_id() for call in process.calls.copy()):
+        return
+
+    deadline = _clock.monotonic() + _FORK_SECONDS
+    process.forking.acquire(timeout=_FORK_SECONDS)
+    for call in process.calls.copy():
+        if not call.has_delayed_a_fork:
+            call.has_delayed_a_fork = True
+            call.running.acquire(timeout=max(0, deadline - _clock.monotonic()))
+
+
+def _resume() -> None:
+    with contextlib.suppress(RuntimeError):  # There was no pause.
+        _this_process().forking.release()
