@@ -379,6 +379,27 @@ def test_greenlet_gets_the_mutex_after_a_report(
     program(PRELUDE + scenario, before=before).finish("True\n")
 
 
+@pytest.mark.parametrize("is_old", [True, False])
+def test_close_in_a_signal_handler_of_gevent_flushes(program, older, is_old):
+    scenario = """
+    import signal
+
+    def handle(*_):
+        lock()
+        redlock.close()
+        print(gevent.getcurrent() is gevent.get_hub(), acquired())
+        os._exit(0)
+
+    use_prometheus()
+    gevent.spawn(lock).join()
+    signal.signal(signal.SIGTERM, handle)
+    gevent.get_hub().loop.run_callback(signal.raise_signal, signal.SIGTERM)
+    time.sleep(20)
+    """
+    before = (older("gevent", "26.7.0") if is_old else "") + "\n" + GEVENT
+    program(PRELUDE + scenario, before=before).finish("True 2\n")
+
+
 def test_old_gevent_flushes_in_a_forked_child_and_at_exit(program, older):
     scenario = """
     import atexit

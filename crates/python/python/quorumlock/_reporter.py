@@ -14,11 +14,10 @@ import contextlib
 import logging
 import os
 import sys
-import time
 from collections.abc import Callable, Iterator
 
 from . import _clock, _native, _old_gevent, _shutdown, _threads
-from ._wait import wait_async, wait_for_keys
+from ._wait import pause, wait_async, wait_for_keys
 
 # Takes a metric's name and the values of its labels. Its result adds to that counter, or
 # observes a value in that histogram.
@@ -131,7 +130,7 @@ def abandon() -> None:
 
 def flush() -> None:
     for _ in _until_flushed():
-        time.sleep(_POLL_MS / 1000)
+        pause(_POLL_MS)
 
 
 async def flush_async() -> None:
