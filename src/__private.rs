@@ -9,3 +9,14 @@ pub use crate::master::commands::entry::{Expiry, Removed};
 pub use crate::master::{Reason, layout};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::front_ends::*;
+
+/// How long a lock has been held, once that is a whole TTL.
+pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<std::time::Duration> {
+    let now = crate::sys::clock::now();
+    let age = match guard {
+        crate::any::Guard::Redlock(guard) => guard.state().trace.age_past_ttl(now),
+        #[cfg(feature = "postgres")]
+        crate::any::Guard::Postgres(guard) => guard.trace().age_past_ttl(now),
+    };
+    age.filter(|_| guard.is_held())
+}

@@ -28,10 +28,10 @@ impl Resources {
     }
 
     /// The first name, or the numbers as text.
-    #[cfg(feature = "postgres")]
     pub(crate) fn first(&self) -> &[u8] {
         match self {
             Self::Named(names) => names.first(),
+            #[cfg(feature = "postgres")]
             Self::AdvisoryKey(numbers) => numbers,
         }
     }

@@ -9,6 +9,7 @@ use crate::master::commands::holder;
 use crate::master::{FaultKind, Holder, Key, Keys};
 use crate::quorum::{Fence, bounded_name};
 use crate::sys::clock;
+use crate::telemetry::Purpose;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use std::fmt;
 use std::ops::Deref;
@@ -68,6 +69,7 @@ impl Election {
     /// Dropping the future withdraws the candidate.
     pub async fn campaign(&self, label: impl AsRef<str>) -> Result<Leadership, Error> {
         let mut lock = self.lock.clone().label(label);
+        lock.purpose = Purpose::Election;
         lock.validate()?;
         // Read the holder first, only to learn whether the ACL allows holder records: without them,
         // observers could not see this candidate lead. The check gets at most half of the wait.

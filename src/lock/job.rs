@@ -17,6 +17,7 @@ use crate::error::names::Resources;
 use crate::error::{Error, ErrorKind};
 use crate::master::{Fault, FaultKind, Key, Keys};
 use crate::quorum::{PeriodCheck, PeriodReply, PeriodVerdict};
+use crate::telemetry::JobOutcome;
 use std::time::SystemTime;
 
 /// Whether to run a periodic job; returned by [`Lock::acquire_if_due`].
@@ -159,6 +160,8 @@ impl Lock {
         match self.clone().acquire().await {
             Ok(guard) => check_job(guard, period).await,
             Err(error) if error.is_held() && self.is_recorded(period).await? => {
+                let telemetry = &self.engine().core().telemetry;
+                telemetry.count_job(&self.resources().into(), JobOutcome::Skipped);
                 Ok(Job::Done { released: None })
             }
             Err(error) => Err(error),
@@ -224,6 +227,7 @@ impl Guard {
     /// # Cancel safety
     /// If the future is dropped, an at-most-once period may still be recorded.
     pub async fn begin_period(&self, period: Period) -> Result<PeriodState, Error> {
+        self.state().trace.job_began();
         let mut check = PeriodCheck::begin(period.at_most_once);
         let state = loop {
             if !self.is_held() {
@@ -233,7 +237,10 @@ impl Guard {
             let results = self.period_round(period, check).await?;
             let consequence = match check.handle_replies(&period_replies(&results)) {
                 None => continue,
-                Some(PeriodVerdict::Done) => return Ok(PeriodState::Done),
+                Some(PeriodVerdict::Done) => {
+                    self.state().trace.job_done(JobOutcome::Skipped);
+                    return Ok(PeriodState::Done);
+                }
                 Some(PeriodVerdict::Due) => break PeriodState::Due,
                 Some(PeriodVerdict::Unknown) => break PeriodState::Unknown,
                 Some(PeriodVerdict::Refused) => {
@@ -259,6 +266,7 @@ impl Guard {
     /// Records `period` as done. Call it after the job has succeeded, and before the release.
     ///
     /// It sends nothing for an at-most-once period, which [`begin_period`](Self::begin_period) records.
+    /// Without the call, the metrics still count the job as failed.
     ///
     /// # Errors
     /// As [`begin_period`](Self::begin_period), but the lock need not be held. The call can be retried.
@@ -266,6 +274,7 @@ impl Guard {
     /// # Cancel safety
     /// If the future is dropped, the period may still be recorded.
     pub async fn complete_period(&self, period: Period) -> Result<(), Error> {
+        self.state().trace.job_done(JobOutcome::Succeeded);
         if period.at_most_once {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::error::ErrorKind;
 use crate::master::Keys;
 use crate::quorum::{BadInput, Fanout, Kind, MAX_LABEL_BYTES, Options, WaitPolicy};
-use crate::telemetry::AcquireTrace;
+use crate::telemetry::{AcquireTrace, Purpose};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ pub struct Lock {
     label: Option<Arc<str>>,
     /// An error if two kinds were selected. Setters do not fail.
     kind: Result<Kind, BadInput>,
+    pub(super) purpose: Purpose,
     on_refusal: Option<OnRefusal>,
     /// Set if the request is reentrant (R19).
     pub(super) owner: Option<Arc<Nesting>>,
@@ -49,6 +50,7 @@ impl Lock {
             fenced: false,
             label: None,
             kind: Ok(Kind::Exclusive),
+            purpose: Purpose::Lock,
             on_refusal: None,
             owner: None,
         }
@@ -113,11 +115,17 @@ impl Lock {
         // kilobytes.
         let core = self.engine.core();
         let ttl = core.ttl(self.ttl);
-        let mut trace = AcquireTrace::begin(&core.telemetry, &self.resources, ttl, self.fenced);
+        let mut trace = AcquireTrace::begin(
+            &core.telemetry,
+            &self.resources,
+            self.purpose,
+            ttl,
+            self.fenced,
+        );
         let prepared = self
             .validate()
             .and_then(|mut request| Ok((Slots::of(core, &mut request)?, request)));
-        let (slots, request) = prepared.inspect_err(|error| trace.failed(error.kind()))?;
+        let (slots, request) = prepared.inspect_err(|error| trace.failed(error))?;
 
         let mut acquisition = Acquisition {
             room: Room::Slots(None),
@@ -136,7 +144,7 @@ impl Lock {
             policy => acquisition.wait(policy).await,
         };
 
-        let state = acquired.inspect_err(|error| trace.failed(error.kind()))?;
+        let state = acquired.inspect_err(|error| trace.failed(error))?;
         let guard = Guard::new(Arc::clone(&self.engine), state);
         trace.acquired(&guard.state().trace, guard.state().valid_until());
         Ok(guard)
@@ -259,6 +267,8 @@ impl Lock {
     /// [`Status::holder`](crate::Status::holder) shows the record, and a refusal of this request
     /// [names the other holder](Error::holder). It costs one background command per master for each
     /// grant, extension and release. A nested request keeps the outer lock's record.
+    ///
+    /// A lock without a label gets a record only once it has been held for a whole TTL.
     pub fn label(mut self, label: impl AsRef<str>) -> Self {
         self.label = Some(label.as_ref().into());
         self
@@ -341,6 +351,7 @@ impl Lock {
             keys,
             fenced: self.fenced,
             kind,
+            purpose: self.purpose,
             slot: None,
             lease,
             min_validity: self.min_validity,

@@ -17,7 +17,7 @@ use crate::error::{Blocker, Error};
 use crate::master::{Fault, FaultKind};
 use crate::quorum::{AcquireOutcome, BadInput, Drift, Lease, Moment, Retry};
 use crate::sys::{clock, lock, random};
-use crate::telemetry::{AcquireTrace, Votes, long_wait};
+use crate::telemetry::{AcquireTrace, Purpose, Votes, long_wait};
 use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
@@ -86,6 +86,7 @@ impl Request {
         let mut trace = AcquireTrace::begin(
             &self.pool.telemetry,
             resource.clone(),
+            Purpose::Lock,
             self.ttl,
             self.fenced,
         );
@@ -106,7 +107,7 @@ impl Request {
             Ok(Guard { state }) => {
                 trace.acquired(&state.trace, clock::now().plus(state.remaining()))
             }
-            Err(error) => trace.failed(error.kind()),
+            Err(error) => trace.failed(error),
         }
         result
     }
@@ -221,6 +222,7 @@ impl<'a> Acquisition<'a> {
     async fn wait(&mut self, mut last: Answer) -> Result<Guard, Answer> {
         let (pool, refused_at) = (self.pool, clock::now());
         self.is_waiting = true;
+        self.trace.waits();
         self.report(&last).await;
         let mut entry = pool.queues.join(self.key.id);
         let is_head = timeout(self.time_left(), entry.advance()).await.is_ok();
@@ -440,7 +442,7 @@ impl<'a> Acquisition<'a> {
             let error = self.explain(answer.clone()).await;
             self.is_long |= is_long;
             if is_long && !self.warned && !error.held_by_this_handle() {
-                self.trace.still_waiting(Some(&error));
+                self.trace.still_waiting(Some(&error), None);
             }
             if let Some(callback) = &self.request.on_refusal {
                 callback.call(&error);
@@ -483,7 +485,9 @@ impl<'a> Acquisition<'a> {
             tracing::warn!(target: "quorumlock", "still waiting: {error}");
         } else if self.may_warn() && error.held_by_this_handle() {
             self.warned = true;
-            self.trace.behind_own();
+            if self.pool.registry.mark_warned(self.key.id) {
+                self.trace.behind_own();
+            }
         }
         error
     }

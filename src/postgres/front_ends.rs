@@ -3,12 +3,12 @@
 use super::{Builder, Held, Locks};
 use crate::answer::Answer;
 use crate::error::Error;
-use crate::error::names::{Names, Resources};
+use crate::error::names::Names;
 use crate::master::Keys;
 use crate::quorum::AcquireOutcome;
 use crate::sys::clock;
 use crate::telemetry::samples::Buffer;
-use crate::telemetry::{AcquireTrace, Telemetry, Votes};
+use crate::telemetry::{AcquireTrace, Purpose, Telemetry, Votes};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ pub fn keep_samples_in(mut builder: Builder, buffer: Arc<Buffer>) -> Builder {
 /// Counts an acquisition that failed because the server refused its handle's first login.
 ///
 /// An error without a server's answer, such as that for a bad URL, is not counted.
-pub fn count_failed_acquisition(buffer: Arc<Buffer>, connect_error: &Error) {
+pub fn count_failed_acquisition(buffer: Arc<Buffer>, resource: &[u8], connect_error: &Error) {
     let [server] = connect_error.masters() else {
         return;
     };
@@ -71,13 +71,13 @@ pub fn count_failed_acquisition(buffer: Arc<Buffer>, connect_error: &Error) {
     let telemetry = Telemetry::new([server.address().into()]);
     telemetry.keep_samples_in(buffer);
 
-    // No metric has the resource or the TTL.
-    let unnamed = Resources::from(Keys::of(Vec::new()));
-    let mut trace = AcquireTrace::begin(&telemetry, unnamed, Duration::ZERO, false);
+    // No metric has the TTL.
+    let names = Keys::One(resource.into());
+    let mut trace = AcquireTrace::begin(&telemetry, names, Purpose::Lock, Duration::ZERO, false);
     let mut votes = Votes::default();
     votes.faults.push((0, fault.clone()));
     trace.attempt(AcquireOutcome::Refused, || votes);
-    trace.failed(connect_error.kind());
+    trace.failed(connect_error);
 }
 
 /// The lock as messages show it: `"name"`, or `advisory key 7`.

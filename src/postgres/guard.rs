@@ -7,6 +7,7 @@ use crate::guarded::Proof;
 use crate::lock::{Released, RunGuard};
 use crate::master::Text;
 use crate::quorum::{Fence, Loss};
+use crate::telemetry::HoldTrace;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,10 @@ pub struct Held {
 }
 
 impl Guard {
+    pub(crate) fn trace(&self) -> &HoldTrace {
+        &self.state.trace
+    }
+
     /// The name that is locked, or its numbers as text.
     pub fn resource(&self) -> &[u8] {
         self.state.resources.first()

@@ -13,13 +13,23 @@ type Entry = (LockId, bool, u64);
 
 #[derive(Default)]
 pub(super) struct Registry {
-    /// The value is present until the watchdog starts.
-    locks: Mutex<BTreeMap<Entry, Option<Arc<LockState>>>>,
+    locks: Mutex<BTreeMap<Entry, Registered>>,
+}
+
+struct Registered {
+    /// Present until the watchdog starts.
+    unwatched: Option<Arc<LockState>>,
+    /// A waiter of this handle has warned of the hold.
+    is_warned_of: bool,
 }
 
 impl Registry {
     pub(super) fn insert(&self, state: &Arc<LockState>) {
-        lock(&self.locks).insert(entry(state), Some(Arc::clone(state)));
+        let registered = Registered {
+            unwatched: Some(Arc::clone(state)),
+            is_warned_of: false,
+        };
+        lock(&self.locks).insert(entry(state), registered);
     }
 
     /// Idempotent.
@@ -33,6 +43,15 @@ impl Registry {
         lock(&self.locks).range(conflicting).next().is_some()
     }
 
+    /// Notes a warning about the oldest hold of `id`. Returns whether it is the first.
+    pub(super) fn mark_warned(&self, id: LockId) -> bool {
+        let mut locks = lock(&self.locks);
+        let oldest = locks
+            .range_mut((id, false, 0)..=(id, true, u64::MAX))
+            .next();
+        oldest.is_some_and(|(_, held)| !std::mem::replace(&mut held.is_warned_of, true))
+    }
+
     /// Whether a read lock on `id` is held.
     pub(super) fn reads(&self, id: LockId) -> bool {
         let readers = (id, true, 0)..=(id, true, u64::MAX);
@@ -42,7 +61,10 @@ impl Registry {
     /// Passes each lock without a watchdog to `start`, which must not call the registry.
     pub(super) fn watch_new(&self, start: impl FnMut(Arc<LockState>)) {
         let mut locks = lock(&self.locks);
-        locks.values_mut().filter_map(Option::take).for_each(start);
+        locks
+            .values_mut()
+            .filter_map(|held| held.unwatched.take())
+            .for_each(start);
     }
 }
 

@@ -189,7 +189,7 @@ impl LockState {
         let loss = hold.loss();
         hold.end();
         drop(hold);
-        self.trace.ended(self.lease.ttl(), loss);
+        self.trace.ended(loss);
         self.unregister();
         self.changes.notify_waiters();
         self.pool

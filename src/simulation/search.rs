@@ -201,8 +201,8 @@ fn words(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let shorten = |word: &str| match word {
         _ if word.contains("redis.") => crate::master::script_name(word.as_bytes()),
-        // A leader's holder record, which has the process ID. The workload's label comes last.
-        _ if word.ends_with(" candidate") => "HOLDER".to_owned(),
+        // A holder record, which has the process ID. Its label comes last, and may be empty.
+        _ if word.ends_with(" candidate") || word.ends_with(' ') => "HOLDER".to_owned(),
         _ if word.starts_with("quorumlock:")
             && word.ends_with(&format!(":{}", std::process::id()))
             && !word.contains("floor") =>

@@ -1,11 +1,13 @@
 //! Telemetry of one acquisition: its span, its attempts and its result.
 
+use super::activity::{Activity, State};
 use super::event::{Completion, Event, Level, Votes};
 #[cfg(feature = "tracing")]
 use super::trace::OpenSpan;
-use super::{HoldTrace, Telemetry};
+use super::{HoldTrace, Purpose, Telemetry};
+use crate::error::Error;
 use crate::error::names::Resources;
-use crate::error::{Error, ErrorKind};
+use crate::master::Holder;
 use crate::quorum::{AcquireOutcome, Moment};
 use crate::sys::clock;
 use std::sync::Arc;
@@ -22,7 +24,9 @@ pub(crate) fn long_wait(ttl: Duration) -> Duration {
 pub(crate) struct AcquireTrace {
     telemetry: Arc<Telemetry>,
     names: Resources,
+    purpose: Purpose,
     began: Moment,
+    waiting: Option<Activity>,
     attempts: u32,
     completion: Completion,
     /// Set in a forked child, where a thread that no longer exists may hold the queue's mutex.
@@ -40,22 +44,24 @@ impl AcquireTrace {
     pub(crate) fn begin(
         telemetry: &Arc<Telemetry>,
         names: impl Into<Resources>,
+        purpose: Purpose,
         ttl: Duration,
         fenced: bool,
     ) -> Self {
         let names = names.into();
-        let muted = cfg!(any(feature = "tracing", feature = "metrics"))
-            && crate::sys::process::id() != telemetry.process;
+        let muted = cfg!(any(feature = "tracing", feature = "metrics")) && telemetry.is_forked();
         Self {
             #[cfg(feature = "tracing")]
-            span: if muted || !telemetry.queue.has_room_for_spans() {
+            span: if muted || !telemetry.queue.has_spare_room() {
                 OpenSpan::none()
             } else {
                 OpenSpan::acquire(&names, ttl, fenced, telemetry.queue.masters())
             },
             telemetry: Arc::clone(telemetry),
             names,
+            purpose,
             began: clock::now(),
+            waiting: None,
             attempts: 0,
             completion: Completion::Dropped,
             muted,
@@ -80,6 +86,24 @@ impl AcquireTrace {
         });
     }
 
+    /// The request counts as waiting from now on. One that is granted at once never does, however
+    /// distant the masters are.
+    pub(crate) fn waits(&mut self) {
+        if self.waiting.is_none() {
+            let telemetry = &self.telemetry;
+            self.waiting =
+                telemetry.open_activity(&self.names, self.purpose, State::Waiting, self.began);
+        }
+    }
+
+    /// Whether a subscriber may get warnings, so that their details are worth a request.
+    pub(crate) fn logs_warnings() -> bool {
+        #[cfg(feature = "tracing")]
+        return super::trace::is_enabled(Level::Warning);
+        #[cfg(not(feature = "tracing"))]
+        false
+    }
+
     /// Warns of a possible self-deadlock: the wait has lasted a TTL, and the same handle is the holder.
     pub(crate) fn behind_own(&self) {
         self.record(Level::Warning, |now| Event::SelfWait {
@@ -91,11 +115,12 @@ impl AcquireTrace {
     }
 
     /// Warns of a [long wait](long_wait).
-    pub(crate) fn still_waiting(&self, refusal: Option<&Error>) {
+    pub(crate) fn still_waiting(&self, refusal: Option<&Error>, holder: Option<Holder>) {
         self.record(Level::Warning, |now| Event::LongWait {
             names: self.names.clone(),
             waited: now.since(self.began),
             refusal: refusal.cloned(),
+            holder: holder.map(Box::new),
             #[cfg(feature = "tracing")]
             parent: self.span.as_parent(),
         });
@@ -110,8 +135,11 @@ impl AcquireTrace {
     }
 
     /// The acquisition ended with an error.
-    pub(crate) fn failed(&mut self, kind: ErrorKind) {
-        self.completion = Completion::Refused(kind);
+    pub(crate) fn failed(&mut self, error: &Error) {
+        self.completion = Completion::Refused {
+            kind: error.kind(),
+            is_busy: error.is_held(),
+        };
     }
 
     fn record(&self, level: Level, event: impl FnOnce(Moment) -> Event) {
@@ -123,6 +151,9 @@ impl AcquireTrace {
 
 impl Drop for AcquireTrace {
     fn drop(&mut self) {
+        // First, so that the report which the event below causes has the whole wait.
+        self.waiting = None;
+
         if !matches!(self.completion, Completion::Acquired { .. }) {
             self.telemetry.not_acquired.fetch_add(1, Ordering::Relaxed);
         }
@@ -135,6 +166,8 @@ impl Drop for AcquireTrace {
         let level = Level::Debug;
         self.record(level, |now| Event::Completion {
             names: self.names.clone(),
+            category: self.telemetry.categories.of(self.names.first()),
+            purpose: self.purpose,
             completion: self.completion,
             attempts: self.attempts,
             waited: now.since(self.began),

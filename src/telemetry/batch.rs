@@ -3,6 +3,7 @@
 //! Invariant: a batch is bounded. Counters are summed, and their labels have few values. Beyond
 //! [`CAPACITY`], a histogram's samples are dropped and counted.
 
+use super::activity::Labels;
 use super::event::{Event, Votes, answer_label, attempt_label, by_label, name_of};
 use super::metric::{self, Metric};
 use crate::quorum::{AcquireOutcome, ExtendOutcome};
@@ -34,8 +35,8 @@ pub struct Series {
 struct Key {
     /// Its address, which compares faster than its name.
     metric: usize,
-    /// The first label, in the metrics that have one for the master.
-    master: Option<Arc<str>>,
+    /// The first label, in the metrics that have one for the master or the category.
+    subject: Option<Arc<str>>,
     labels: [Option<Label>; 2],
 }
 
@@ -57,11 +58,24 @@ impl Batch {
                 }
             }
             Event::Completion {
-                completion, waited, ..
+                category,
+                purpose,
+                completion,
+                waited,
+                ..
             } => {
                 self.count(&metric::ACQUISITIONS, [completion.label()]);
                 let waited = waited.as_secs_f64();
                 self.observe(&metric::ACQUIRE_SECONDS, [completion.label()], waited);
+
+                let labels = [purpose.label().into(), completion.coarse_label().into()];
+                self.series(&metric::REQUESTS, Some(Arc::clone(category)), labels)
+                    .count += 1;
+            }
+            Event::Job { category, outcome } => {
+                let labels = [name_of(outcome).into()];
+                self.series(&metric::JOBS, Some(Arc::clone(category)), labels)
+                    .count += 1;
             }
             Event::Extended { outcome, by, .. } => {
                 let outcome = match outcome {
@@ -100,7 +114,15 @@ impl Batch {
             | Event::NoLongerErratic { .. }
             | Event::Notice(_)
             | Event::UnconfirmedRelease { .. } => {}
+            #[cfg(feature = "tracing")]
+            Event::PastTtl { .. } => {}
         }
+    }
+
+    pub(super) fn count_active(&mut self, labels: Labels, seconds: u64) {
+        let others = [labels.purpose.label().into(), labels.state.label().into()];
+        self.series(&metric::ACTIVE_SECONDS, Some(labels.category), others)
+            .count += seconds;
     }
 
     pub(super) fn count_dropped(&mut self, dropped: u64) {
@@ -150,19 +172,19 @@ impl Batch {
     fn series<const N: usize>(
         &mut self,
         metric: &'static Metric,
-        master: Option<Arc<str>>,
+        subject: Option<Arc<str>>,
         labels: [Label; N],
     ) -> &mut Series {
         let mut labels = labels.into_iter();
         let key = Key {
             metric: std::ptr::from_ref(metric).addr(),
-            master,
+            subject,
             labels: [labels.next(), labels.next()],
         };
 
         self.series.entry(key).or_insert_with_key(|key| {
             let others = key.labels.iter().flatten().map(|label| &**label);
-            let labels = key.master.as_deref().into_iter().chain(others);
+            let labels = key.subject.as_deref().into_iter().chain(others);
             Series {
                 metric,
                 labels: labels.map(str::to_owned).collect(),

@@ -1,11 +1,13 @@
 //! Telemetry events as plain data. No application code runs until they are emitted.
 
+use super::category::Purpose;
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::names::Resources;
 use crate::error::{Error, ErrorKind};
-use crate::master::Fault;
+use crate::master::{Fault, Holder};
 use crate::quorum::{AcquireOutcome, ExtendOutcome, Loss, Members, ReleaseOutcome};
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Decides whether an event is worth building.
@@ -62,8 +64,8 @@ impl Votes {
 pub(super) enum Completion {
     /// Succeeded; `lock` is the id that correlates later events.
     Acquired { lock: u64, validity: Duration },
-    /// Failed with an error.
-    Refused(ErrorKind),
+    /// Failed with an error. A wait can time out because the lock is busy, or in an outage.
+    Refused { kind: ErrorKind, is_busy: bool },
     /// Its future was dropped.
     Dropped,
 }
@@ -72,10 +74,30 @@ impl Completion {
     pub(super) fn label(self) -> Cow<'static, str> {
         match self {
             Self::Acquired { .. } => "acquired".into(),
-            Self::Refused(kind) => name_of(&kind).into(),
+            Self::Refused { kind, .. } => name_of(&kind).into(),
             Self::Dropped => "dropped".into(),
         }
     }
+
+    /// As [`label`](Self::label), with few enough values to be multiplied by the categories.
+    pub(super) fn coarse_label(self) -> &'static str {
+        match self {
+            Self::Acquired { .. } => "acquired",
+            Self::Refused { is_busy: true, .. } => "busy",
+            Self::Refused { .. } => "failed",
+            Self::Dropped => "dropped",
+        }
+    }
+}
+
+/// How a periodic job ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum JobOutcome {
+    Succeeded,
+    /// Its lock ended before the job was declared complete.
+    Failed,
+    /// Its period was done already.
+    Skipped,
 }
 
 pub(super) fn attempt_label(outcome: AcquireOutcome) -> &'static str {
@@ -137,6 +159,8 @@ pub(super) enum Event {
     /// An acquisition finished.
     Completion {
         names: Resources,
+        category: Arc<str>,
+        purpose: Purpose,
         completion: Completion,
         attempts: u32,
         waited: Duration,
@@ -155,6 +179,7 @@ pub(super) enum Event {
         names: Resources,
         waited: Duration,
         refusal: Option<Error>,
+        holder: Option<Box<Holder>>,
         #[cfg(feature = "tracing")]
         parent: super::trace::ParentSpan,
     },
@@ -188,6 +213,14 @@ pub(super) enum Event {
         late: Option<Duration>,
         held: Duration,
     },
+    /// The lock has been held for a whole TTL.
+    #[cfg(feature = "tracing")]
+    PastTtl { subject: Subject, held: Duration },
+    /// A periodic job has ended, or was not due.
+    Job {
+        category: Arc<str>,
+        outcome: JobOutcome,
+    },
     /// The holder ended the hold without a loss.
     HoldEnded {
         subject: Subject,
@@ -220,7 +253,11 @@ mod tests {
         };
         assert_eq!(name_of(&loss), "not_ours");
         assert_eq!(
-            Completion::Refused(ErrorKind::NotALock).label(),
+            Completion::Refused {
+                kind: ErrorKind::NotALock,
+                is_busy: false
+            }
+            .label(),
             "not_a_lock"
         );
         assert_eq!(answer_label(None), "background");

@@ -37,6 +37,12 @@ macro_rules! metrics {
 const COUNTER: &[f64] = &[];
 
 metrics! {
+    ACTIVE_SECONDS = "quorumlock_active_seconds_total", ["category", "kind", "state"], COUNTER,
+        "Seconds of waits and holds, counted while they last; the rate is their number.";
+    REQUESTS = "quorumlock_requests_total", ["category", "kind", "outcome"], COUNTER,
+        "Completed acquisitions, by category, kind and outcome.";
+    JOBS = "quorumlock_jobs_total", ["category", "outcome"], COUNTER,
+        "Periodic jobs that have ended or were skipped, by category and outcome.";
     ACQUISITIONS = "quorumlock_acquisitions_total", ["outcome"], COUNTER,
         "Completed acquisitions, by outcome.";
     ACQUIRE_SECONDS = "quorumlock_acquire_seconds", ["outcome"], SECONDS,

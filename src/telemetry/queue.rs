@@ -8,7 +8,12 @@
 //! 2. A full queue drops and counts new events, except span ends. Those are bounded because no span
 //!    is opened once the queue is half full.
 
+use super::activity::Ledger;
+#[cfg(feature = "metrics")]
+use super::activity::{Activity, Labels};
 use super::event::{Event, Level};
+#[cfg(feature = "metrics")]
+use crate::quorum::Moment;
 use crate::sys::{lock, thread};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +28,8 @@ const CAPACITY: usize = 4_096;
 const SPAN_LIMIT: usize = CAPACITY / 2;
 /// Pause after each batch, so that a burst of events causes one wake-up.
 const BATCH_INTERVAL: Duration = Duration::from_millis(5);
+/// How often waits and holds are reported while there is no event.
+const ACTIVITY_INTERVAL: Duration = Duration::from_secs(1);
 /// Larger buffers are freed rather than reused.
 const MAX_REUSED_CAPACITY: usize = 256;
 
@@ -48,6 +55,8 @@ struct Shared {
     /// Notified when the queue has been drained.
     drained: Notify,
     dropped: AtomicU64,
+    /// Empty without the feature `metrics`.
+    ledger: Arc<Ledger>,
     /// The masters' addresses, without credentials.
     addresses: Arc<[Arc<str>]>,
 }
@@ -73,6 +82,7 @@ impl Queue {
             wake: Condvar::new(),
             drained: Notify::new(),
             dropped: AtomicU64::new(0),
+            ledger: Ledger::new(),
             addresses,
         }))
     }
@@ -96,14 +106,26 @@ impl Queue {
         }
     }
 
+    /// Has the thread report a wait or a hold for as long as it lasts.
+    #[cfg(feature = "metrics")]
+    pub(super) fn open_activity(&self, labels: Labels, began: Moment) -> Activity {
+        let activity = self.0.ledger.open(labels, began);
+
+        // The thread may be asleep without a timeout.
+        if std::mem::take(&mut self.0.lock().asleep) {
+            self.0.wake.notify_one();
+        }
+        activity
+    }
+
     #[cfg(feature = "tracing")]
     pub(super) fn masters(&self) -> usize {
         self.0.addresses.len()
     }
 
-    /// Whether a span may be opened.
+    /// Whether a span may be opened, or an event queued that can wait.
     #[cfg(feature = "tracing")]
-    pub(super) fn has_room_for_spans(&self) -> bool {
+    pub(super) fn has_spare_room(&self) -> bool {
         self.0.lock().events.len() < SPAN_LIMIT
     }
 
@@ -153,7 +175,8 @@ impl Shared {
         false
     }
 
-    /// Waits for events; `None` once the handle has ended and nothing is left.
+    /// Waits for events, or until activities are due to be reported. Returns `None` once the handle has
+    /// ended and nothing is left.
     fn next(&self, mut batch: Vec<Event>) -> Option<Vec<Event>> {
         let mut state = self.lock();
         state.busy = false;
@@ -166,6 +189,11 @@ impl Shared {
                 return None;
             }
             state.asleep = true;
+            if !self.ledger.is_idle() {
+                let woken = self.wake.wait_timeout(state, ACTIVITY_INTERVAL);
+                (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
+                break;
+            }
             state = self
                 .wake
                 .wait(state)
@@ -203,6 +231,8 @@ fn emit_all(shared: &Shared) {
             catch_unwind(AssertUnwindSafe(|| emitter.emit(event, &shared.addresses)))
                 .unwrap_or_default();
         }
+        #[cfg(feature = "metrics")]
+        shared.ledger.report(&mut emitter.meter.batch);
         let dropped = shared.dropped.load(Ordering::Relaxed);
         let end = || emitter.end(dropped);
         catch_unwind(AssertUnwindSafe(end)).unwrap_or_default();

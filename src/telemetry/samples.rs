@@ -5,6 +5,7 @@
 //! 1. It needs no thread, and until it is started an event costs one more atomic read.
 //! 2. A forked child never locks its parent's buffer, whose mutex may have been held at the fork.
 
+use super::activity::Ledger;
 use super::batch::Batch;
 use super::event::Event;
 use crate::sys::{lock, process};
@@ -20,6 +21,7 @@ pub struct Buffer {
     is_started: AtomicBool,
     process: u32,
     batch: Mutex<Batch>,
+    pub(super) ledger: Arc<Ledger>,
 }
 
 impl Default for Buffer {
@@ -28,6 +30,7 @@ impl Default for Buffer {
             is_started: AtomicBool::new(false),
             process: process::id(),
             batch: Mutex::default(),
+            ledger: Ledger::new(),
         }
     }
 }
@@ -43,7 +46,8 @@ impl Buffer {
         if !self.is_recording() {
             return Vec::new();
         }
-        let batch = std::mem::take(&mut *lock(&self.batch));
+        let mut batch = std::mem::take(&mut *lock(&self.batch));
+        self.ledger.report(&mut batch);
         batch.into_series().collect()
     }
 

@@ -6,7 +6,7 @@ use super::event::{Completion, Event, Level, Votes, answer_label, attempt_label,
 use crate::answer::MasterAnswer;
 use crate::error::Error;
 use crate::error::names::{Names, Resources};
-use crate::master::Fault;
+use crate::master::{Fault, Holder};
 use crate::quorum::{ExtendOutcome, quorum_of};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -123,11 +123,17 @@ pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
             names,
             waited,
             refusal,
+            holder,
             parent,
-        } => parent.emit(|id| long_wait(names, *waited, refusal.as_ref(), id)),
+        } => parent.emit(|id| long_wait(names, *waited, refusal.as_ref(), holder.as_deref(), id)),
         Event::Notice(text) => warn!(target: TARGET, parent: ROOT, "{text}"),
         Event::Health { master, fault } => health(&addresses[*master], fault.as_ref()),
-        Event::MasterFault { .. } => {}
+        Event::MasterFault { .. } | Event::Job { .. } => {}
+        Event::PastTtl { subject, held } => {
+            let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
+            let held_ms = millis(*held);
+            info!(target: TARGET, parent: ROOT, %resource, lock, held_ms, "held for longer than its TTL, and still being extended");
+        }
         Event::Erratic { master } => {
             let master = &*addresses[*master];
             warn!(target: TARGET, parent: ROOT, master, "master is erratic: its replies keep being late while other masters are prompt; check it for stalls and packet loss");
@@ -200,7 +206,7 @@ fn acquisition(event: &Event, parent: Option<Id>) {
             let validity_ms = millis(validity);
             debug!(target: TARGET, parent: parent, %resource, lock, attempts, validity_ms, waited_ms, "held");
         }
-        Completion::Refused(_) | Completion::Dropped => {
+        Completion::Refused { .. } | Completion::Dropped => {
             let outcome = completion.label();
             debug!(target: TARGET, parent: parent, %resource, %outcome, attempts, waited_ms, "not acquired");
         }
@@ -213,14 +219,21 @@ fn self_wait(names: &Resources, waited: Duration, parent: Option<Id>) {
         parent: parent,
         resource = %Names(Some(names)),
         waited_ms = millis(waited),
-        "possible self-deadlock: still waiting for a lock that the same handle holds",
+        "possible self-deadlock: still waiting for a lock that the same handle holds; either the holder waits for itself, or its work is slow or hangs",
     );
 }
 
-fn long_wait(names: &Resources, waited: Duration, refusal: Option<&Error>, parent: Option<Id>) {
+fn long_wait(
+    names: &Resources,
+    waited: Duration,
+    refusal: Option<&Error>,
+    holder: Option<&Holder>,
+    parent: Option<Id>,
+) {
     let (resource, waited_ms) = (Names(Some(names)), millis(waited));
     let reason = refusal.map(|error| error.to_string().replace("\n  ", "; "));
-    warn!(target: TARGET, parent: parent, %resource, waited_ms, reason, "still waiting");
+    let holder = holder.map(tracing::field::display);
+    warn!(target: TARGET, parent: parent, %resource, waited_ms, holder, reason, "still waiting");
 }
 
 fn health(master: &str, fault: Option<&Fault>) {

@@ -32,6 +32,7 @@ mod in_memory;
 mod in_memory_shutdown;
 mod interrupted;
 mod kinds;
+mod late_records;
 mod lifecycle;
 mod owner;
 mod packet_loss;

@@ -16,6 +16,7 @@ mod hidden_faults;
 mod page;
 mod recorder;
 mod secrets;
+mod stuck;
 mod subscriber;
 #[path = "../support/mod.rs"]
 mod support;

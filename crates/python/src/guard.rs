@@ -5,7 +5,7 @@ use crate::hints::with_arguments;
 use crate::operation::Operation;
 use crate::process::{ProcessLocal, is_exiting, runtime};
 use pyo3::prelude::*;
-use quorumlock::__private::show_resource;
+use quorumlock::__private::{age_past_ttl, show_resource};
 use quorumlock::guarded::Proof;
 use quorumlock::{Period, Released, any};
 use std::sync::Arc;
@@ -68,6 +68,11 @@ impl Guard {
 
     fn is_held(&self) -> bool {
         self.inner.is_held()
+    }
+
+    /// Returns the seconds since the grant, once they amount to a whole TTL.
+    fn age_past_ttl(&self) -> Option<f64> {
+        age_past_ttl(&self.inner).map(|age| age.as_secs_f64())
     }
 
     /// Returns each fenced resource with its fencing token.

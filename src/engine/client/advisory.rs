@@ -21,8 +21,8 @@ use std::time::Duration;
 pub(super) const SLACK: Duration = Duration::from_millis(100);
 
 pub(super) struct Run {
-    /// Turned off if a master forbids the command.
-    feature: DisabledFeature,
+    /// Turned off if a master forbids the command. `None` for a late holder record.
+    feature: Option<DisabledFeature>,
     requests: Requests,
     unanswered: Members,
     /// `None` once it has passed.
@@ -35,10 +35,16 @@ pub(super) struct Run {
 impl Run {
     /// Writes, extends or deletes the claim's holder records, to match its keys on each master.
     pub(super) fn sync_record(id: Id, claim: &Arc<Claim>, cx: &mut Context, now: Moment) -> Self {
-        let feature = DisabledFeature::HolderIdentity;
+        let (feature, skipped) = match claim.is_record_late.load(Ordering::Relaxed) {
+            true => (None, cx.advisory.late_records.forbidden()),
+            false => (Some(DisabledFeature::HolderIdentity), Members::NONE),
+        };
+
         let mut run = Self::new(id, feature, cx.advisory_deadline(now));
-        for link in cx.links.iter_mut().filter(|link| link.is_responsive()) {
-            run.send(link, Command::Record(Arc::clone(claim)));
+        for link in cx.links.iter_mut() {
+            if link.is_responsive() && !skipped.contains(link.index) {
+                run.send(link, Command::Record(Arc::clone(claim)));
+            }
         }
         run
     }
@@ -47,7 +53,8 @@ impl Run {
         let feature = DisabledFeature::FairWaiting;
         let entry = &update.entry;
         entry.is_submitted.store(false, Ordering::Relaxed);
-        let mut run = Self::new(id, feature, cx.advisory_deadline(now).max(update.deadline));
+        let deadline = cx.advisory_deadline(now).max(update.deadline);
+        let mut run = Self::new(id, Some(feature), deadline);
 
         // A new handle must choose the same master as the others, even if that one connects last.
         let usable = cx
@@ -94,7 +101,7 @@ impl Run {
         run
     }
 
-    fn new(id: Id, feature: DisabledFeature, deadline: Moment) -> Self {
+    fn new(id: Id, feature: Option<DisabledFeature>, deadline: Moment) -> Self {
         Self {
             feature,
             requests: Requests::new(id, MAX_TIMEOUT),
@@ -135,7 +142,10 @@ impl Operation for Run {
     fn handle_reply(&mut self, master: usize, reply: Reply, cx: &mut Context, _: Moment) {
         self.unanswered.remove(master);
         let Reply::Number(ahead) = reply else { return };
-        let ahead = ahead.map_err(|fault| cx.advisory.disable_if_forbidden(self.feature, &fault));
+        let ahead = ahead.map_err(|fault| match self.feature {
+            Some(feature) => cx.advisory.disable_if_forbidden(feature, &fault),
+            None => cx.advisory.late_records.handle_fault(master, &fault),
+        });
         self.post(master, ahead.ok().flatten(), cx);
     }
 

@@ -59,6 +59,7 @@ impl Run {
             requests.send(&mut cx.links[master], command, Replay::Always);
         }
 
+        extend.lock.add_late_record(now);
         cx.sync_record(claim);
         Self {
             round: ExtendRound::begin(&cx.quorum_config, &extend.lease, now),

@@ -101,6 +101,7 @@ impl Fixture {
         let keys = Keys::One(Key::from(name.as_bytes()));
         let token = crate::sys::random::token();
         let request = AcquireRequest {
+            purpose: crate::telemetry::Purpose::Lock,
             resources: keys.clone(),
             keys,
             fenced: false,

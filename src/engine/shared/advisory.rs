@@ -1,5 +1,6 @@
 //! What a handle has learned about its advisory features: holder records, wake-ups and the fair queue.
 
+use super::late_records::LateRecords;
 use super::{Settings, WakeUps};
 use crate::master::{Entry, Fault, FaultKind, Holder};
 use crate::quorum::{Moment, stable_hash};
@@ -41,6 +42,7 @@ pub(crate) struct Advisory {
     /// When each feature that was forbidden by an ACL is tried again.
     disabled: Mutex<BTreeMap<DisabledFeature, Moment>>,
     pub(crate) contended: Contended,
+    pub(crate) late_records: LateRecords,
     pub(crate) wake_ups: Mutex<Vec<WakeUps>>,
 }
 
@@ -53,6 +55,7 @@ impl Advisory {
         Self {
             disabled: Mutex::default(),
             contended: Contended::default(),
+            late_records: LateRecords::new(),
             wake_ups: Mutex::new(vec![wake_ups; settings.groups.len()]),
         }
     }

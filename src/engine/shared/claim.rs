@@ -31,9 +31,11 @@ pub(crate) struct Claim {
     /// Set when the lock is handed to another process, which could release it before our last SET
     /// arrives. `close` therefore waits for those SETs.
     pub(in crate::engine) detached: AtomicBool,
-    /// The holder record without its token, once a labelled lock is granted, or a master has shown
-    /// that of an adopted one.
+    /// The holder record without its token, once a labelled lock is granted, a master has shown that
+    /// of an adopted one, or another lock has outlasted its TTL.
     pub(in crate::engine) record: OnceLock<Box<str>>,
+    /// Set if the record is a [late one](super::late_records).
+    pub(in crate::engine) is_record_late: AtomicBool,
     /// Set if the lock was adopted, so that it may have a holder record that is not known here.
     pub(crate) adopted: AtomicBool,
     max_ttl_ms: AtomicU64,
@@ -97,6 +99,7 @@ impl Claim {
             detached: AtomicBool::new(false),
             max_ttl_ms: AtomicU64::new(ttl_ms),
             record: OnceLock::new(),
+            is_record_late: AtomicBool::new(false),
             adopted: AtomicBool::new(false),
             ended: AtomicBool::new(false),
         })

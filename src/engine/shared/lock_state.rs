@@ -10,9 +10,10 @@ use crate::master::{Holder, Keys};
 use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, Moment};
 use crate::sys::{clock, lock};
 use crate::telemetry::{By, HoldTrace};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use tokio::sync::Notify;
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 pub(crate) struct LockState {
     pub(crate) core: Arc<Core>,
@@ -40,6 +41,8 @@ struct Inner {
     fence_durability: Option<usize>,
     /// Each master's last answer since extensions began to fail.
     answers: Box<[Answer]>,
+    /// Its share of the handle's late holder records, while it is active.
+    record_permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Creates the locks that the client grants, without giving the client the rest of [`Core`].
@@ -65,6 +68,7 @@ impl LockFactory {
         let resources = request.resources.clone();
         let mut lock = LockState::new(&self.0, resources, Arc::clone(claim), hold, now);
         lock.slot = request.slot;
+        lock.trace.purpose = request.purpose;
         if !fences.is_empty() {
             lock.fences = self.0.in_caller_order(request, fences);
         }
@@ -88,7 +92,7 @@ impl LockState {
         Self {
             core: Arc::clone(core),
             claim,
-            trace: HoldTrace::new(&core.telemetry, resources.clone(), now),
+            trace: HoldTrace::new(&core.telemetry, resources.clone(), hold.lease().ttl(), now),
             resources,
             slot: None,
             readers: 0,
@@ -100,6 +104,7 @@ impl LockState {
                 scheduled_at: None,
                 fence_durability: None,
                 answers: Box::default(),
+                record_permit: None,
             }),
             changed: Notify::new(),
         }
@@ -121,6 +126,36 @@ impl LockState {
         if let Some(loss) = loss {
             self.lose(loss);
         }
+    }
+
+    /// Gives the lock a [late holder record](super::late_records) if it is due for one.
+    pub(in crate::engine) fn add_late_record(&self, now: Moment) {
+        let claim = &self.claim;
+        let Some(age) = self.trace.age_past_ttl(now) else {
+            return;
+        };
+        // Observers still recognize an adopted leader whose record is lost, but not under a new one.
+        let may_lead = claim.adopted.load(Ordering::Relaxed) && !self.fences.is_empty();
+        if claim.record.get().is_some() || !claim.kind.owns_keys() || may_lead {
+            return;
+        }
+
+        let Some(permit) = self.core.advisory.late_records.reserve(claim.keys.len()) else {
+            return;
+        };
+        let mut inner = lock(&self.inner);
+        if !inner.active {
+            return;
+        }
+        inner.record_permit = Some(permit);
+        drop(inner);
+
+        // Without a fencing token in the record, no observer takes this holder for a leader.
+        let granted = clock::wall().checked_sub(age).unwrap_or(UNIX_EPOCH);
+        claim.is_record_late.store(true, Ordering::Relaxed);
+        claim
+            .record
+            .get_or_init(|| Holder::record("", None, granted).into());
     }
 
     pub(in crate::engine) fn is_active(&self) -> bool {
@@ -289,14 +324,19 @@ impl LockState {
         if let Some(loss) = loss {
             self.trace.lost(loss, None, self.last_answers());
         }
-        self.trace.ended(ttl, None);
+        self.trace.ended(None);
         self.changed.notify_waiters();
         ttl
     }
 
     /// Lets the next local waiter try.
     pub(in crate::engine) fn leave_queue(&self) {
-        if std::mem::take(&mut lock(&self.inner).active) && self.claim.kind.owns_keys() {
+        let mut inner = lock(&self.inner);
+        let was_active = std::mem::take(&mut inner.active);
+        inner.record_permit = None;
+        drop(inner);
+
+        if was_active && self.claim.kind.owns_keys() {
             self.core.queue.end_hold(&self.claim.keys);
         }
     }

@@ -6,6 +6,7 @@ mod clearance;
 mod core;
 #[cfg(feature = "testing")]
 mod held_locks;
+mod late_records;
 mod lock_state;
 mod mailbox;
 mod message;

@@ -47,6 +47,8 @@ struct State {
     lines: ByKey<Line>,
     /// How often this handle holds each key; more than once only until a loss is announced.
     holds: ByKey<usize>,
+    /// The keys whose present hold a waiter has warned of.
+    warned: BTreeSet<Key>,
     /// How many readers are bypassing the queue of each key.
     bypassing: ByKey<usize>,
 }
@@ -196,6 +198,15 @@ impl WaitQueues {
         lock(&self.0).held(keys)
     }
 
+    /// Notes a warning about this handle's holds of `keys`. Returns whether it is the first for any.
+    pub(crate) fn mark_warned(&self, keys: &Keys) -> bool {
+        let mut state = lock(&self.0);
+        let before = state.warned.len();
+        let held = state.held(keys);
+        state.warned.extend(held);
+        state.warned.len() > before
+    }
+
     pub(in crate::engine) fn begin_hold(&self, keys: &Keys) {
         let mut state = lock(&self.0);
         for key in keys.iter() {
@@ -207,6 +218,7 @@ impl WaitQueues {
         let mut state = lock(&self.0);
         for key in keys.iter() {
             decrement(&mut state.holds, key);
+            state.warned.remove(key);
         }
         let heads: BTreeSet<u64> = keys.iter().filter_map(|key| state.first(key)).collect();
         for id in heads {

@@ -7,7 +7,7 @@ use crate::master::commands::queue::Change;
 use crate::master::{Key, Keys, NotifyMode};
 use crate::quorum::wait::waiter::Refused;
 use crate::quorum::{ExtendOutcome, Fanout, Kind, Lease, Members, Moment, ReleaseOutcome};
-use crate::telemetry::Votes;
+use crate::telemetry::{Purpose, Votes};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -51,6 +51,7 @@ pub(crate) struct AcquireRequest {
     pub(crate) keys: Keys,
     pub(crate) fenced: bool,
     pub(crate) kind: Kind,
+    pub(crate) purpose: Purpose,
     /// The slot of a semaphore that the key stands for, once one is chosen.
     pub(crate) slot: Option<usize>,
     pub(crate) lease: Lease,

@@ -349,7 +349,12 @@ impl Acquisition<'_> {
             lease,
             hold: Hold::begin(lease, lease.valid_until(sent), true, request.max_hold, now).into(),
             extension_fault: None.into(),
-            trace: HoldTrace::new(&self.pool.telemetry, self.resource.clone(), now),
+            trace: HoldTrace::new(
+                &self.pool.telemetry,
+                self.resource.clone(),
+                lease.ttl(),
+                now,
+            ),
             changes: Notify::new(),
             released: SetOnce::new(),
         }

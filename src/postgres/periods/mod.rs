@@ -17,6 +17,7 @@ use crate::lock::{
     Job, JobGuard, Period, PeriodRun, PeriodState, RunError, check_job, run_job, try_run_job,
 };
 use crate::quorum::{Kind, Options};
+use crate::telemetry::JobOutcome;
 use record::{Record, lost_error};
 use std::time::SystemTime;
 
@@ -90,6 +91,8 @@ impl Lock {
         match self.clone().acquire().await {
             Ok(guard) => check_job(guard, period).await,
             Err(error) if error.is_held() && self.is_recorded(period).await => {
+                let telemetry = &self.0.pool.telemetry;
+                telemetry.count_job(&self.0.key.resources(), JobOutcome::Skipped);
                 Ok(Job::Done { released: None })
             }
             Err(error) => Err(error),
@@ -143,10 +146,15 @@ impl Guard {
     /// If the future is dropped, an at-most-once period may still be recorded.
     pub async fn begin_period(&self, period: Period) -> Result<PeriodState, Error> {
         check_exclusive(self.state.shared)?;
+        self.state.trace.job_began();
         let state = Record::run(&self.state, |record| record.begin(period)).await?;
+        if state == PeriodState::Done {
+            self.state.trace.job_done(JobOutcome::Skipped);
+            return Ok(state);
+        }
 
         // After a pause, the reply may predate another client's whole run.
-        if state == PeriodState::Done || self.is_held() {
+        if self.is_held() {
             return Ok(state);
         }
         let note = period
@@ -157,7 +165,8 @@ impl Guard {
 
     /// Records `period` as done. Call it after the job has succeeded, and before the release.
     ///
-    /// It does nothing for an at-most-once period, which [`begin_period`](Self::begin_period) records.
+    /// It sends nothing for an at-most-once period, which [`begin_period`](Self::begin_period) records.
+    /// Without the call, the metrics still count the job as failed.
     ///
     /// # Errors
     /// As [`begin_period`](Self::begin_period). Unlike on Redis, the lock must still be held: after
@@ -166,6 +175,7 @@ impl Guard {
     /// # Cancel safety
     /// If the future is dropped, the period may still be recorded.
     pub async fn complete_period(&self, period: Period) -> Result<(), Error> {
+        self.state.trace.job_done(JobOutcome::Succeeded);
         if period.at_most_once {
             return Ok(());
         }

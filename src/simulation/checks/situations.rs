@@ -21,6 +21,7 @@ const OTHERS: &[&str] = &[
     "a crowd that holds every permit",
     "a hold longer than the maximum TTL",
     super::status::HIDDEN,
+    super::status::OLD_HOLD,
     "a queued caller whose error names a holder",
     "a queued caller whose error names an outage",
     "a completed RollingRestart",

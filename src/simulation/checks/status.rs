@@ -3,19 +3,20 @@
 //! Reads reveal broken sockets early, which hides other bugs, so only every third history has them.
 
 use super::super::health::Health;
-use super::super::history::Request;
-use super::super::plan::{FOREVER, INSPECTOR, Job, Millis, NEXT_MAX_TTL, TIMEOUT};
+use super::super::history::{History, Request};
+use super::super::plan::{FOREVER, INSPECTOR, Job, Millis, NEXT_MAX_TTL, TIMEOUT, TTL, Usage};
 use super::super::time::{now, sleep, span, unless};
 use super::super::world::World;
 use super::{Check, may_overlap};
 use crate::engine::Lookup;
-use crate::lock::{Held, Redlock, Verdict};
+use crate::lock::{Held, Redlock, Status, Verdict};
 use crate::master::{KeyState, server_time};
 use crate::quorum::{Marker, stable_hash};
 use futures_util::future::join;
 
 const NAME: &str = "r0";
 pub(super) const HIDDEN: &str = "a status while a quorum lacked a holder's key";
+pub(super) const OLD_HOLD: &str = "a status of an unlabelled lock that has outlasted its TTL";
 
 /// Runs `status --watch` with a new read-only handle every few seconds. Never returns.
 pub(in crate::simulation) async fn run_status_commands(world: &World<'_>) {
@@ -89,6 +90,7 @@ async fn inspect(world: &World<'_>, redlock: &Redlock, request: &Request) {
         let detail = format!("{request:?} learns nothing from healthy masters: {status:?}");
         history.fail(Check::Report, detail);
     }
+    judge_record(world, history, &status[0], began);
     for (job, held) in holders {
         if !held.is_held() || may_overlap(history, began) {
             continue;
@@ -117,6 +119,38 @@ async fn inspect(world: &World<'_>, redlock: &Redlock, request: &Request) {
         {
             history.count(HIDDEN);
         }
+    }
+}
+
+/// An unlabelled holder never passes for a leader, and is named once it has outlasted its TTL.
+fn judge_record(world: &World<'_>, history: &mut History, status: &Status, began: Millis) {
+    let Verdict::Held { token, .. } = status.verdict() else {
+        return;
+    };
+    let mut holds = history.open.iter();
+    let Some((index, open)) = holds.find(|(_, open)| open.held.token().as_bytes() == token) else {
+        return;
+    };
+    let hold = &history.holds[*index];
+    if hold.request.job == Job::Leader || !open.held.is_held() {
+        return;
+    }
+
+    // Only an extension writes the record, and an adopted lock with a fencing token gets none.
+    let usage = world.plan.clients[hold.request.client].usage;
+    let is_due = !matches!(usage, Usage::Manual | Usage::Bounded | Usage::Adopt)
+        && began > hold.from + 3 * TTL / 2
+        && status.answered() == status.masters().len()
+        && Health::during(world.plan, history, began - TTL, now()).are_all_healthy(&hold.request);
+    if status
+        .holder()
+        .map_or(is_due, |holder| holder.fence().is_some())
+    {
+        let detail = format!("wrong holder record of {:?}: {status:?}", hold.request);
+        history.fail(Check::Report, detail);
+    }
+    if is_due {
+        history.count(OLD_HOLD);
     }
 }
 

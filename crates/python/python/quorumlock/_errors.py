@@ -15,7 +15,7 @@ class MasterAnswer(NamedTuple):
 
 
 class Holder(NamedTuple):
-    """The holder of a labelled lock, or a leader, whose term is `fence`.
+    """The holder of a labelled or long-held lock, or a leader, whose term is `fence`.
 
     `since` is a Unix time by its own clock. `label` is another client's text: escape it to show it.
     """
@@ -30,7 +30,7 @@ class Holder(NamedTuple):
 class Error(Exception):
     """A failed operation. `masters` has each master's answer, if any was asked.
 
-    `holder` tells who had the lock, if both that client and the refused request had a label.
+    `holder` tells who had the lock, if it has a record and the refused request had a label.
     """
 
     # Whether the refused client itself holds the lock.

@@ -1,4 +1,4 @@
-"""Logs losses, long waits, forgotten locks and failing masters, from one Python thread per process.
+"""Logs losses, long waits and holds, and failing masters, from one Python thread per process.
 
 The thread only observes. Locks are extended by a native thread, whatever a log handler does.
 """
@@ -30,6 +30,8 @@ TICK_MS = 500
 OUTAGE_SECONDS, LONG_WAIT_SECONDS = 1.0, 10.0
 # How often the masters of a client in use are checked.
 PROBE_SECONDS = 10.0
+# How many resources of a set are read to name a holder.
+_HOLDERS_READ = 16
 
 # A master's address, why it cannot be read, why it rejects locks, and whether it is erratic.
 MasterHealth = tuple[str, str | None, str | None, bool]
@@ -52,6 +54,9 @@ class Health:
         if now >= self._due and (reading := self._client.faults(resource)):
             self._due = now + PROBE_SECONDS
             monitor.when_ready(reading, self._report)
+
+    def describe_holder(self, request: Request) -> Operation[str | None] | None:
+        return self._client.describe_holder(request.resources[:_HOLDERS_READ])
 
     def _report(self, masters: list[MasterHealth] | None, _: object) -> None:
         for address, fault, rejection, is_erratic in masters or ():
@@ -128,6 +133,7 @@ class Watch:
 
     # For how many seconds the lock may outlive its `Held` unreported; `None` means for ever.
     grace: float | None = None
+    _has_logged_age = False
     _is_collected = False
     _collected_since: float | None = None
 
@@ -169,6 +175,11 @@ class Watch:
             if callback and callback not in callbacks[:index]:
                 self._monitor.call(functools.partial(callback, loss))
         log.warning("%s", loss)
+
+    def report_if_past_ttl(self) -> None:
+        if not self._has_logged_age and (age := self.guard.age_past_ttl()):
+            self._has_logged_age = True
+            log.info("the lock on %s has been held for %.0f s, a whole TTL", self.request, age)
 
     def report_if_forgotten(self, now: float) -> None:
         if self.grace is None or not self._is_collected:
@@ -296,6 +307,7 @@ class Monitor(Dispatcher):
             queues.setdefault((wait.health, wait.request.names), []).append(wait)
         for watch in self.watches.copy():
             used[watch.health] = watch.request.first
+            watch.report_if_past_ttl()
             watch.report_if_forgotten(now)
         for health, resource in used.copy().items():
             health.probe(self, resource, now)
@@ -319,15 +331,25 @@ def _log_long_wait(queue: list[Wait], now: float) -> None:
 
     # A wait that blocks its event loop also stops those ahead of it, so it gets the advice.
     advised = next((wait for wait in queue if wait.blocked), queue[0])
-    log.log(
-        # A candidate waits for as long as there is a leader.
-        logging.INFO if queue[0].request.campaign else logging.WARNING,
-        "still waiting for %s after %.0f s%s%s",
-        queue[0].request,
-        waited,
-        f" ({len(queue)} waiters in this process)" if len(queue) > 1 else "",
-        f": {monitor().with_hints(refusal, advised)}" if refusal else "",
-    )
+    cause = f": {monitor().with_hints(refusal, advised)}" if refusal else ""
+    request, health = queue[0].request, queue[0].health
+
+    def write(holder: str | None = None, _: object = None) -> None:
+        log.log(
+            # A candidate waits for as long as there is a leader.
+            logging.INFO if request.campaign else logging.WARNING,
+            "still waiting for %s after %.0f s%s%s",
+            request,
+            waited,
+            f" ({len(queue)} waiters in this process)" if len(queue) > 1 else "",
+            f"{cause}\n  holder: {holder}" if holder else cause,
+        )
+
+    is_explained = isinstance(refusal, NoQuorum) or (refusal and refusal.holder)
+    if health and not is_explained and (reading := health.describe_holder(request)):
+        monitor().when_ready(reading, write)
+    else:
+        write()
 
 
 _monitors: dict[int, Monitor] = {}

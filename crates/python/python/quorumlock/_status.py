@@ -9,7 +9,7 @@ from ._errors import Holder, holder_from_native
 class Status(NamedTuple):
     """A snapshot for diagnostics, which may be stale already; from `Redlock.status`.
 
-    `permits` has the taken slots of a semaphore, with their holders if those gave a label. Slot 0
+    `permits` has the taken slots of a semaphore, with their holders if those are recorded. Slot 0
     alone is an ordinary lock. `waiters` counts clients in the queue, usually one per process.
     `last_period` is the start of the last period that a job recorded.
 

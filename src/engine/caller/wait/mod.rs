@@ -19,9 +19,9 @@ use crate::engine::shared::{
     AcquireRequest, Ahead, Core, LockState, Lookup, Obstacle, QueueEntry, Refusal,
 };
 use crate::error::{Blocker, Error, ErrorKind};
-use crate::master::{Key, KeyState, Keys, writers_of};
+use crate::master::{Holder, Key, KeyState, Keys, writers_of};
 use crate::quorum::wait::waiter::{Found, WaiterEvent};
-use crate::quorum::{AcquireOutcome, MAX_READERS, Members};
+use crate::quorum::{AcquireOutcome, MAX_READERS, Members, Moment};
 use crate::telemetry::{AcquireTrace, Votes};
 use readers::{blocker, obstacle};
 use std::collections::BTreeSet;
@@ -235,6 +235,34 @@ impl Acquisition<'_> {
             });
         }
         Ok(error.with_notes(&self.core.advisory.disabled_features()))
+    }
+
+    /// Reads who holds the lock, for the warning of a long wait.
+    async fn holder_to_log(&self, refusal: Option<&Error>, now: Moment) -> Option<Holder> {
+        if refusal.is_some_and(|error| !error.is_held()) {
+            return None;
+        }
+        let key = match refusal.and_then(Error::conflicting_resource) {
+            Some(resource) => self.core.key_of(&resource.into()).ok()?,
+            None => self.watched().first().into(),
+        };
+
+        // The read must leave time for the last attempt.
+        let deadline = now.plus(now.until(self.request.end()) / 4);
+        let records = &self.core.advisory.late_records;
+        let lookup = self.core.find_holder(key, records.forbidden(), deadline);
+        match lookup.await.ok()? {
+            Lookup::Held(_, holder) => holder,
+            Lookup::Vacant => None,
+            Lookup::Unknown(answers) => {
+                for (master, answer) in answers.iter().enumerate() {
+                    if let Answer::Failed(fault) = answer {
+                        records.handle_fault(master, fault);
+                    }
+                }
+                None
+            }
+        }
     }
 
     /// The error of a request that has no answer of its own, from what its queue has seen.

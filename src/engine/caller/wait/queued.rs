@@ -12,7 +12,7 @@ use crate::master::KeyState;
 use crate::quorum::wait::waiter::{Position, Review, Step, Waiter, room};
 use crate::quorum::{Members, Moment, WaitPolicy};
 use crate::sys::{clock, lock, random};
-use crate::telemetry::long_wait;
+use crate::telemetry::{AcquireTrace, long_wait};
 use futures_util::future::OptionFuture;
 use std::sync::Arc;
 
@@ -311,6 +311,7 @@ impl Queued<'_, '_> {
     /// Sleeps until `due` or the next event. Fails if the handle was closed.
     async fn sleep_until(&mut self, due: Moment) -> Result<(), Error> {
         let core = self.acquisition.core;
+        self.acquisition.trace.waits();
         let limit = clock::now().until(due.min(self.warn_at).min(self.long_at));
         let queue = OptionFuture::from(self.ticket.as_ref().map(Ticket::changed));
         tokio::select! {
@@ -319,25 +320,29 @@ impl Queued<'_, '_> {
             Some(()) = queue => {}
         }
         core.check_open()?;
-        self.warn(clock::now());
+        self.warn(clock::now()).await;
         Ok(())
     }
 
-    fn warn(&mut self, now: Moment) {
+    async fn warn(&mut self, now: Moment) {
         let core = self.acquisition.core;
         let trace = &self.acquisition.trace;
         let is_own = || !core.queue.held(&self.acquisition.request.keys).is_empty();
         if now >= self.long_at {
             self.long_at = Moment::MAX;
-            if self.entry.is_head() && !is_own() {
-                trace.still_waiting(self.last_error.as_ref());
+            if self.entry.is_head() && !is_own() && AcquireTrace::logs_warnings() {
+                let refusal = self.last_error.as_ref();
+                let holder = Box::pin(self.acquisition.holder_to_log(refusal, now)).await;
+                trace.still_waiting(refusal, holder);
             }
         }
         if now >= self.warn_at {
             self.warn_at = Moment::MAX;
             if is_own() {
                 lock(&core.attempts).behind_own += 1;
-                trace.behind_own();
+                if core.queue.mark_warned(&self.acquisition.request.keys) {
+                    trace.behind_own();
+                }
             }
         }
     }

@@ -1,0 +1,113 @@
+"""What an operator sees while a holder's work hangs."""
+
+import os
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from prometheus_client import CollectorRegistry
+from prometheus_client.multiprocess import MultiProcessCollector
+
+import servers
+from quorumlock import _monitor
+from test_metrics import PRELUDE, ROOT
+
+HUNG = """
+    with redlock.lock(key, ttl=4):
+        print(time.time())
+        quorumlock.metrics.use_prometheus()  # This covers a lock that is held already.
+        threading.Event().wait()
+"""
+WAITERS = """
+    async def work():
+        async with redlock.lock(key):
+            pass
+
+    async def main():
+        await asyncio.gather(*(work() for _ in range(60)))
+
+    quorumlock.metrics.use_prometheus()
+    asyncio.run(main())
+"""
+
+
+def test_hung_holder_is_seen_and_its_death_frees_the_waiters(
+    program, urls, fleet, redlock, key, monkeypatch, tmp_path
+):
+    monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path))
+    monkeypatch.setenv("QUORUMLOCK_CATEGORIES", f"invoice:,{key[:4]}")
+    MultiProcessCollector(registry := CollectorRegistry())
+
+    def value(name, **labels):
+        labels |= {"category": key[:4], "kind": "lock"}
+        return registry.get_sample_value(f"quorumlock_{name}_total", labels) or 0
+
+    spawned, hung = time.time(), program(HUNG, urls)
+    granted = float(hung.stdout.readline())
+    waiters = program(WAITERS, urls)
+    servers.wait_until(lambda: value("active_seconds", state="waiting") >= 60 * 3)
+    assert value("active_seconds", state="waiting") <= 60 * (time.time() - granted)
+    servers.wait_until(lambda: value("active_seconds", state="held") >= 2)
+
+    if urls == fleet.urls:
+        servers.wait_until(lambda: redlock.status(key).holder)
+        holder = redlock.status(key).holder
+        assert (holder.pid, holder.label) == (hung.pid, "")
+        assert spawned <= holder.since <= granted + 1
+
+    assert value("requests", outcome="acquired") == 0
+    hung.kill()
+    waiters.finish()
+    assert value("requests", outcome="acquired") == 60
+
+
+def test_long_wait_names_the_holder(program, redlock, key, logged, monkeypatch):
+    monkeypatch.setattr(_monitor, "LONG_WAIT_SECONDS", 1)
+    hung = program(HUNG)
+    servers.wait_until(lambda: redlock.status(key).holder)
+    with ThreadPoolExecutor() as pool:
+        pool.submit(redlock.lock(key)(int))
+        try:
+            assert logged("still waiting", key, f"holder: pid {hung.pid} ").levelname == "WARNING"
+        finally:
+            hung.kill()
+
+
+def test_hold_of_a_whole_ttl_is_logged_once(either, key, logged, caplog):
+    with either.lock(f"young:{key}"), either.lock(f"old:{key}", ttl=3, shared=True):
+        assert logged(f"old:{key}", "a whole TTL").levelname == "INFO"
+        time.sleep(3 * _monitor.TICK_MS / 1000)
+    assert sum(key in record.getMessage() for record in caplog.records) == 1
+
+
+def test_periodic_jobs_are_counted(program, urls):
+    scenario = """
+    use_prometheus()
+    for divisor in [0, 0, 1, 1]:
+        with contextlib.suppress(ZeroDivisionError, quorumlock.AlreadyDone):
+            with redlock.lock(key, once_per=10**9):
+                1 / divisor
+    redlock.close()
+    outcomes = ["failed", "succeeded", "skipped"]
+    print([value("jobs_total", category="other", outcome=outcome) for outcome in outcomes])
+    """
+    quiet = "import logging; logging.disable()"
+    program(PRELUDE + scenario, urls, quiet).finish("[2.0, 1.0, 1.0]\n")
+
+
+@pytest.mark.wide
+@pytest.mark.timeout(1800)  # It may have to build the release.
+def test_old_observer_takes_a_recorded_holder_for_no_leader(redlock, fleet, key):
+    build = [ROOT / "tests/compatibility/release", "python", "0b1e36e0"]
+    environment = os.environ | {"PYTHONPATH": subprocess.check_output(build, text=True).strip()}
+    observer = f"""
+import quorumlock
+old = quorumlock.Redlock({fleet.urls!r}, timeout=20)
+print(quorumlock.__version__, old.status({key!r}).holder.pid, old.election({key!r}).leader())
+"""
+    with redlock.lock(key, ttl=4, fenced=True):
+        servers.wait_until(lambda: fleet.count(f"quorumlock:holder:{key}") == 3)
+        seen = subprocess.check_output([sys.executable, "-c", observer], env=environment, text=True)
+    assert seen == f"0.1.9 {os.getpid()} None\n"
