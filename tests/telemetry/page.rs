@@ -143,6 +143,7 @@ async fn alerts_and_dashboard_ask_for_figures_that_are_there() {
 #[ignore = "needs promtool"]
 fn alerts_fire_when_they_should() {
     assert_promtool_passes(&path("tests/telemetry/alerts_test.yaml"));
+    assert_promtool_passes(&path("tests/telemetry/work_alerts_test.yaml"));
 }
 
 /// A counter with labels does not exist before its first increment, which `increase()` thus misses.
