@@ -31,7 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = Redlock::connect(masters.split(',')).await?;
     for invoice in ["2026-1", "2026-2", "2026-3"] {
         let lock = redlock.lock(format!("invoice:{invoice}"));
-        let sent = lock.while_held(|_held| async move { invoice }).await?;
+        let sent = lock.while_held(async |_held| invoice).await?;
         assert_eq!(sent, invoice);
     }
     // Closing also flushes pending events to the recorder.

@@ -307,7 +307,7 @@ impl Error {
         self.conflicting_resource()
     }
 
-    /// Who held the lock, if both that holder and this request had a [label](crate::Lock::label).
+    /// Who held the lock, if that holder has a record and this request had a [label](crate::Lock::label).
     pub fn holder(&self) -> Option<&Holder> {
         self.0.holder.as_ref()
     }

@@ -471,9 +471,13 @@ impl<'a> Acquisition<'a> {
         let collision = name
             .strip_prefix(LABEL_PREFIX)
             .filter(|_| name != self.key.label);
+        let client = holder
+            .client_address()
+            .map(|address| format!(", from {address}"));
+        let client = client.unwrap_or_default();
         error = error.because(&match collision {
             Some(other) => format!("session {pid} holds {other}, which has the same number in PostgreSQL: rename one of them"),
-            None => format!("session {pid} holds it (application_name '{name}')"),
+            None => format!("session {pid} holds it (application_name '{name}'){client}"),
         });
         error = error.blocked_by(holder.is_reader.then_some(match self.request.shared {
             true => Blocker::WaitingWriter,
