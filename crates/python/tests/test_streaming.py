@@ -150,6 +150,9 @@ def test_recipe_holds_the_lock_for_as_long_as_the_stream(fleet, older, key, tmp_
         first.close()
         fleet.wait_for_no_key(f"chat:{abandoned}")
         assert name == "fastapi-sync" or (tmp_path / f"{abandoned}.held").exists()
+
+        # A turn that follows a hang-up at once is not refused.
+        streaming(abandoned).close()
         streaming(abandoned).close()
 
         # A loss stops the answer. Starlette's middleware may then end the response as if complete.
@@ -193,7 +196,7 @@ async def answer(chat):
 
 @contextlib.asynccontextmanager
 async def slow_to_release(name, lock=redlock.lock, **options):
-    async with lock(name, **options):
+    async with lock(name, **options | {"wait": 0}):  # A wait would hide a late release.
         yield
         await asyncio.sleep(0.2)
 
@@ -243,6 +246,39 @@ def test_next_turn_begins_once_the_last_is_saved(fleet, redlock, older, key, tmp
         wait_until_saving(in_finally)
         turn.server.terminate()
         assert_rival_waits_for_the_save(in_finally)
+
+
+# Both the view and the answer use the database, whose pool has one connection.
+POOLED = """
+from django.utils import translation
+from psycopg.conninfo import conninfo_to_dict
+
+options = conninfo_to_dict(DATABASE) | {"pool": {"min_size": 1, "timeout": 20}}
+default = dict(ENGINE="django.db.backends.postgresql", NAME=options.pop("dbname"), OPTIONS=options)
+django.conf.settings.DATABASES["default"] = default
+query = sync_to_async(lambda: connections["default"].ensure_connection())
+
+async def answer(chat):
+    await query()
+    yield translation.get_language()
+
+async def view(request, chat):
+    translation.activate("de")
+    await query()
+    return await turn(request, chat)
+
+urlpatterns = [django.urls.path("chats/<int:chat>", view)]
+"""
+
+
+@pytest.mark.parametrize(
+    "name", ["django-asgi", pytest.param("django-asgi-middleware", marks=pytest.mark.wide)]
+)
+def test_django_turn_keeps_its_context_and_one_connection(fleet, database, key, tmp_path, name):
+    code = HEAD.format(urls=fleet.urls) + ASYNC_APPS[name] + f"DATABASE = {database!r}" + POOLED
+    with serving(tmp_path, UVICORN, code) as turn:
+        for _ in range(2):
+            assert turn(int(key[:12], 16)).read() == b"de"
 
 
 def test_error_for_a_generator_names_the_recipes(memory):
