@@ -89,4 +89,8 @@ fn a_statement_that_outlives_psql_is_rolled_back() {
 
     await_sessions("query LIKE 'DO %'", "0");
     assert_eq!(sql("SELECT count(*) FROM bills").trim(), "1");
+
+    // By default, psql exits with 0 after an error has rolled everything back.
+    sql("DROP TABLE bills");
+    start().end().expect(3);
 }
