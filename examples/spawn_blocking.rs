@@ -13,12 +13,14 @@ async fn import(redlock: &quorumlock::Redlock) -> anyhow::Result<()> {
     let guard = redlock.lock("import").acquire().await?;
     let thread = tokio::task::spawn_blocking(move || {
         for line in std::io::stdin().lines() {
-            anyhow::ensure!(guard.is_held(), "lock lost"); // this use moves the guard
+            anyhow::ensure!(guard.is_held(), "lock lost");
             println!("importing {}", line?);
         }
-        Ok(())
+        Ok(guard)
     });
-    thread.await?
+    let released = thread.await??.release().await?;
+    anyhow::ensure!(released == quorumlock::Released::WasOurs, "lock lost");
+    Ok(())
 }
 
 #[tokio::main]

@@ -56,10 +56,10 @@ impl Program {
     }
 
     /// Ends its input, and waits for its exit.
-    async fn succeeds(&mut self) {
+    async fn exits_with(&mut self, code: i32) {
         drop(self.child.stdin.take());
         assert!(eventually(PATIENCE, || self.child.try_wait().unwrap().is_some()).await);
-        assert!(self.child.wait().unwrap().success());
+        assert_eq!(self.child.wait().unwrap().code(), Some(code));
     }
 }
 
@@ -89,7 +89,7 @@ async fn assert_thread_keeps_its_lock(timeout: &str, interrupt: fn(&Program)) {
 
     import.enter("second");
     import.prints("importing second").await;
-    import.succeeds().await;
+    import.exits_with(0).await;
 }
 
 #[tokio::test]
@@ -103,6 +103,19 @@ async fn a_thread_keeps_its_lock_after_term() {
 }
 
 #[tokio::test]
+async fn a_loss_during_the_last_step_of_a_thread_is_reported() {
+    let fleet = Fleet::start(1);
+    let rival = connect(fleet.urls()).await;
+    let mut import = Program::start(&fleet, "spawn_blocking", &["1h"]);
+    import.enter("last");
+    import.prints("importing last").await;
+
+    rival.force_release("import").await.unwrap();
+
+    import.exits_with(1).await;
+}
+
+#[tokio::test]
 async fn a_spawned_leader_with_a_static_handle_releases_at_term() {
     let fleet = Fleet::start(1);
     let rival = connect(fleet.urls()).await;
@@ -112,7 +125,7 @@ async fn a_spawned_leader_with_a_static_handle_releases_at_term() {
         let mut leader = Program::start(&fleet, "shutdown", &[]);
         fleet.assert_key_on_all("leader:mailer", PATIENCE);
         leader.terminate();
-        leader.succeeds().await;
+        leader.exits_with(0).await;
 
         let successor = take_over(&rival, "leader:mailer").await;
         successor.release().await.unwrap();
@@ -137,7 +150,7 @@ async fn a_charge_finishes_under_its_lock_after_a_hang_up_and_term() {
     let _successor = take_over(&rival, "order:7").await;
     let output = service.output();
     assert!(output.contains("charged order 7"), "{output}");
-    service.succeeds().await;
+    service.exits_with(0).await;
 }
 
 #[tokio::test]
