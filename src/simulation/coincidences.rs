@@ -53,7 +53,7 @@ fn a_dropped_handle_does_not_restore_its_max_ttl() {
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_failed_raise_blames_no_master_that_is_about_to_answer() {
     passes(&Plan {
-        seed: 416297825,
+        seed: 416297831,
         masters: 5,
         restarts: Watchful,
         names: 2,
@@ -136,7 +136,7 @@ fn a_failed_raise_of_a_set_blames_no_other_master() {
 #[test]
 fn a_clock_jumps_at_the_moment_of_a_grant() {
     passes(&Plan {
-        seed: 416299742,
+        seed: 416299743,
         duration: 20000,
         clients: vec![
             Client {
