@@ -144,6 +144,26 @@ async fn watch(
     }
 }
 
+/// The locks that a scan has found, and what it may have missed.
+fn list_text(
+    snapshots: &[Snapshot],
+    end: ScanEnd,
+    of_list: Certainty,
+    obstacles: &Obstacles,
+    args: &Status,
+) -> String {
+    let list = match snapshots.is_empty() {
+        true if of_list != Certainty::Certain => {
+            format!("unknown: no lock was found, but {}", doubt(of_list))
+        }
+        true if end != ScanEnd::Complete => "no lock was found".to_owned(),
+        true if args.matching.is_none() => NO_LOCKS.to_owned(),
+        true => "no matching locks".to_owned(),
+        false => text::table(snapshots, of_list, obstacles),
+    };
+    list + text::scan_advice(end) + &String::from_iter(obstacles.iter().map(|it| format!("\n{it}")))
+}
+
 async fn query(
     redlock: &Redlock,
     settings: &Settings,
@@ -157,6 +177,7 @@ async fn query(
         let status = redlock.status(&resource).await?;
         snapshots.push(Snapshot::new(resource, status));
     }
+
     let found = match args.matching.as_deref() {
         Some(pattern) => Some(matching::query(redlock, settings, pattern).await?),
         None if snapshots.is_empty() => Some(matching::all(redlock, settings).await?),
@@ -178,6 +199,7 @@ async fn query(
     if let Some(tracker) = tracker {
         tracker.update(&mut snapshots);
     }
+
     let certainties = snapshots.iter().map(|it| it.status.certainty());
     let certainty = certainties.fold(of_list, Ord::max);
     let values: Vec<_> = (snapshots.iter().enumerate())
@@ -190,6 +212,7 @@ async fn query(
     if let Some(end) = scan_end {
         json["complete"] = json!(end == ScanEnd::Complete && !is_unproven);
     }
+
     let longest = settings.max_ttl().unwrap_or(LONGEST_TTL);
     let disabled = redlock.disabled_features().into_iter();
     let notes: String = disabled
@@ -197,19 +220,7 @@ async fn query(
         .collect();
     Ok(Answer {
         text: match scan_end {
-            Some(end) => {
-                let list = match snapshots.is_empty() {
-                    true if is_unproven => {
-                        format!("unknown: no lock was found, but {}", doubt(of_list))
-                    }
-                    true if end != ScanEnd::Complete => "no lock was found".to_owned(),
-                    true if args.matching.is_none() => NO_LOCKS.to_owned(),
-                    true => "no matching locks".to_owned(),
-                    false => text::table(&snapshots, of_list, &obstacles),
-                };
-                list + text::scan_advice(end)
-                    + &String::from_iter(obstacles.iter().map(|it| format!("\n{it}")))
-            }
+            Some(end) => list_text(&snapshots, end, of_list, &obstacles, args),
             None => {
                 let texts: Vec<String> = snapshots
                     .iter()
