@@ -60,7 +60,7 @@ pub fn keep_samples_in(mut builder: Builder, buffer: Arc<Buffer>) -> Builder {
 /// Counts an acquisition that failed because the server refused its handle's first login.
 ///
 /// An error without a server's answer, such as that for a bad URL, is not counted.
-pub fn count_failed_acquisition(buffer: Arc<Buffer>, resource: &[u8], connect_error: &Error) {
+pub fn count_failed_acquisition(buffer: Arc<Buffer>, connect_error: &Error) {
     let [server] = connect_error.masters() else {
         return;
     };
@@ -71,8 +71,8 @@ pub fn count_failed_acquisition(buffer: Arc<Buffer>, resource: &[u8], connect_er
     let telemetry = Telemetry::new([server.address().into()]);
     telemetry.keep_samples_in(buffer);
 
-    // No metric has the TTL.
-    let names = Keys::One(resource.into());
+    // No metric has the TTL. The login is that of the handle, and so has the category `other`.
+    let names = Keys::of(Vec::new());
     let mut trace = AcquireTrace::begin(&telemetry, names, Purpose::Lock, Duration::ZERO, false);
     let mut votes = Votes::default();
     votes.faults.push((0, fault.clone()));

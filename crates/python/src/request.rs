@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The attributes of a `quorumlock._request.Request`. `Redlock.lock` documents the options.
 #[derive(FromPyObject)]
 pub(crate) struct Request {
-    pub(crate) resources: Vec<Resource>,
+    resources: Vec<Resource>,
     pub(crate) ttl: Option<Duration>,
     pub(crate) wait: Option<Duration>,
     min_validity: Option<Duration>,
