@@ -15,7 +15,8 @@ use crate::sanitize::is_terminal_control;
 use crate::{durations, holder, names};
 
 const MAY_BE_DATA: &str = "The key held a value that is not in quorumlock's format. It may have been \
-    application data, or another library's lock. To restore it, enter at the prompt of redis-cli:";
+    application data, or another library's lock. To restore it, put the command in a file, and give \
+    that to redis-cli as standard input, with the same database and, in a group, on the primary:";
 
 fn may_be_data(removed: &Removed) -> bool {
     let has_our_format = is_own_token(&removed.value) || Readers::parse(&removed.value).is_some();
@@ -56,7 +57,17 @@ pub(crate) fn holder_of(lock: &Removed) -> String {
     match (&lock.holder, Readers::parse(&lock.value)) {
         (Some(holder), _) => holder.to_string(),
         (None, Some(list)) => holder::readers(list.tokens().len()),
-        (None, None) => format!("an unnamed holder, token {}", names::show(&lock.value)),
+        (None, None) => {
+            // A session's ID can look just like our token, and restoring it takes its expiry too.
+            let left = match lock.expiry {
+                Expiry::After(left) => format!(", {} left", durations::show(left)),
+                Expiry::Never | Expiry::Unknown => String::new(),
+            };
+            format!(
+                "an unnamed holder, token {}{left}",
+                names::show(&lock.value)
+            )
+        }
     }
 }
 
@@ -92,7 +103,7 @@ pub(crate) fn undo(key: &[u8], answers: &[MasterAnswer]) -> Option<String> {
     (!lines.is_empty()).then(|| format!("{MAY_BE_DATA}{lines}"))
 }
 
-/// Quotes an argument for redis-cli's prompt. A shell that gets it by mistake expands nothing in it.
+/// Quotes an argument for redis-cli's input. A shell that gets it by mistake expands nothing in it.
 fn quote(bytes: &[u8]) -> String {
     let needs_escape = |c| matches!(c, '\'' | '\\') || is_terminal_control(c);
     if let Ok(text) = str::from_utf8(bytes)
