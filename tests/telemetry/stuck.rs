@@ -61,7 +61,8 @@ async fn a_hung_holder_is_seen_and_named_and_its_death_frees_the_waiters() {
     let granted = date();
 
     let began = Instant::now();
-    let work = |_| redlock.lock("report").while_held(async |_| ());
+    // As with the default TTL, the first warning comes before the record.
+    let work = |_| redlock.lock("report").ttl(secs(3)).while_held(async |_| ());
     let tasks = JoinSet::from_iter((0..60).map(work));
 
     // The record is written a TTL after the time that it states.
@@ -75,9 +76,6 @@ async fn a_hung_holder_is_seen_and_named_and_its_death_frees_the_waiters() {
     assert!(eventually(PATIENCE, || waited() >= 60.0 * 3.0).await);
     assert!(waited() <= 60.0 * began.elapsed().as_secs_f64());
 
-    // A short TTL brings the warning forward.
-    let other = connect(&fleet).await;
-    let late = tokio::spawn(other.lock("report").ttl(secs(1)).acquire());
     let names_holder =
         |event: &LoggedEvent| event.fields.get("holder") == Some(&holder.to_string());
     let is_named = || {
@@ -86,12 +84,10 @@ async fn a_hung_holder_is_seen_and_named_and_its_death_frees_the_waiters() {
             .any(names_holder)
     };
     assert!(eventually(PATIENCE, is_named).await);
-    late.abort();
 
     hung.kill().unwrap();
     hung.wait().unwrap();
     assert!(completes(tasks.join_all()).await.iter().all(Result::is_ok));
-    flush_events(&other).await;
     flush_events(&redlock).await;
     let granted = "quorumlock_requests_total{category=other,kind=lock,outcome=acquired}";
     assert_eq!(watch.metrics.sum(granted), 60.0);

@@ -29,8 +29,10 @@ struct Queued<'a, 'b> {
     subscription: Option<Subscription<'a>>,
     /// When to warn, once, if the holder is this handle: the task may be waiting for itself.
     warn_at: Moment,
-    /// When to warn, once, of any other long wait. Only the head of the queue does.
+    /// When to warn of any other long wait. Only the head of the queue does.
     long_at: Moment,
+    /// That warning is repeated only once, to name a holder that was unknown.
+    has_warned: bool,
     /// The latest refusal of its own that had a known cause.
     last_error: Option<Error>,
     /// A refusal that only a slow master could confirm. It explains a wait that ends without any other.
@@ -75,6 +77,7 @@ impl Acquisition<'_> {
             long_at: began.plus(long_wait(self.request.lease.ttl())),
             last_error,
             split_error: None,
+            has_warned: false,
             acquisition: self,
         };
         match queued.run().await? {
@@ -333,9 +336,18 @@ impl Queued<'_, '_> {
             if self.entry.is_head() && !is_own() && AcquireTrace::logs_warnings() {
                 let refusal = self.last_error.as_ref();
                 let holder = Box::pin(self.acquisition.holder_to_log(refusal, now)).await;
-                trace.still_waiting(refusal, holder);
+                let is_first = !std::mem::replace(&mut self.has_warned, true);
+
+                // An unlabelled holder is recorded at its first extension after a TTL.
+                if is_first && holder.is_none() {
+                    self.long_at = now.plus(self.acquisition.request.lease.ttl() / 2 * 3);
+                }
+                if is_first || holder.is_some() {
+                    trace.still_waiting(refusal, holder);
+                }
             }
         }
+
         if now >= self.warn_at {
             self.warn_at = Moment::MAX;
             if is_own() {
