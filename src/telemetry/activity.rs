@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// The age from which a hold also counts as [`State::HeldLong`]. The alert for a stuck lock adds its
 /// own delay, and should fire within a quarter of an hour.
-const LONG_HOLD: Duration = Duration::from_secs(300);
+const LONG_HOLD: Duration = Duration::from_secs(600);
 /// A busy handle reports after each batch of events, which is too often to visit all of its locks.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -199,27 +199,27 @@ mod tests {
         let holder = open(accounts, Held, 0);
         let waiters = Vec::from_iter((0..1_000).map(|_| open(accounts, Waiting, 0)));
 
-        assert_eq!(take(accounts, 299_000), [(Waiting, 299_000), (Held, 299)]);
+        assert_eq!(take(accounts, 599_000), [(Waiting, 599_000), (Held, 599)]);
         let expected = [(Waiting, 11_000), (Held, 11), (HeldLong, 10)];
-        assert_eq!(take(accounts, 310_000), expected);
+        assert_eq!(take(accounts, 610_000), expected);
 
         for id in waiters.into_iter().chain([holder]) {
-            accounts.close(id, at(312_000));
+            accounts.close(id, at(612_000));
         }
         let expected = [(Waiting, 2_000), (Held, 2), (HeldLong, 2)];
-        assert_eq!(take(accounts, 400_000), expected);
-        assert_eq!(take(accounts, 500_000), []);
+        assert_eq!(take(accounts, 700_000), expected);
+        assert_eq!(take(accounts, 800_000), []);
     }
 
     #[test]
     fn short_holds_add_up_and_are_never_long() {
         let accounts = &mut Accounts::default();
         let mut taken = Vec::new();
-        for began in (0..600_000).step_by(300) {
+        for began in (0..900_000).step_by(300) {
             let id = open(accounts, Held, began);
             accounts.close(id, at(began + 300));
             taken.extend(take(accounts, began + 300));
         }
-        assert_eq!(taken, [(Held, 1); 600]);
+        assert_eq!(taken, [(Held, 1); 900]);
     }
 }

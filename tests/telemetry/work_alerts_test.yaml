@@ -8,7 +8,7 @@ tests:
     interval: 1m
     input_series:
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="lock",state="held_long"}'
-        values: '_x6 60+60x14 stale'
+        values: '_x11 60+60x9 stale'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="b",category="other",kind="lock",state="waiting"}'
         values: '0+3600x20 72000x20'
     promql_expr_test:
@@ -23,7 +23,7 @@ tests:
     interval: 1m
     input_series:
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="lock",state="held_long"}'
-        values: '_x6 60+60x14 900x20'
+        values: '_x11 60+60x9 600x20'
       - series: 'quorumlock_active_seconds_total{job="web",instance="b",category="other",kind="lock",state="waiting"}'
         values: '0+5x40'
       - series: 'quorumlock_requests_total{job="web",instance="b",category="other",kind="lock",outcome="busy"}'
@@ -40,7 +40,7 @@ tests:
     interval: 1m
     input_series:
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="lock",state="held_long"}'
-        values: '_x6 60+60x14 stale'
+        values: '_x11 60+60x9 stale'
       - series: 'quorumlock_requests_total{job="pay",instance="b",category="other",kind="lock",outcome="busy"}'
         values: '1x4 2x4 3x4 4x4 5x20'
     promql_expr_test:
@@ -51,13 +51,13 @@ tests:
         expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         exp_samples: []
 
-  - name: a busy lock changes hands, once after seven minutes
+  - name: a busy lock changes hands, after turns of just over ten minutes
     interval: 1m
     input_series:
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="lock",state="held"}'
         values: '0+60x60'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="lock",state="held_long"}'
-        values: '_x10 1 60 120x50'
+        values: '_x11 10x9 20x9 30x9 40x20'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="b",category="other",kind="lock",state="waiting"}'
         values: '0+3600x60'
       - series: 'quorumlock_requests_total{job="pay",instance="b",category="other",kind="lock",outcome="busy"}'
@@ -73,7 +73,7 @@ tests:
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="election",state="held"}'
         values: '0+60x60'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="election",state="held_long"}'
-        values: '_x6 60+60x54'
+        values: '_x11 60+60x49'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="b",category="other",kind="election",state="waiting"}'
         values: '0+60x60'
       - series: 'quorumlock_requests_total{job="pay",instance="c",category="other",kind="election",outcome="busy"}'
@@ -101,7 +101,7 @@ tests:
     interval: 1m
     input_series:
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="lock",state="held_long"}'
-        values: '_x6 60+60x54'
+        values: '_x11 60+60x49'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="election",state="held"}'
         values: '0+60x60'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="b",category="other",kind="election",state="waiting"}'
@@ -121,7 +121,7 @@ tests:
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="election",state="held"}'
         values: '0+60x20 stale'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="lock",state="held_long"}'
-        values: '_x6 60+60x14 stale'
+        values: '_x11 60+60x9 stale'
       - series: 'quorumlock_jobs_total{job="pay",instance="a",category="other",outcome="failed"}'
         values: '_x20 1 stale'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="b",category="other",kind="election",state="waiting"}'
@@ -139,7 +139,7 @@ tests:
     interval: 1m
     input_series:
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="other",kind="lock",state="held_long"}'
-        values: '_x6 60+60x54'
+        values: '_x11 60+60x49'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="b",category="other",kind="lock",state="waiting"}'
         values: '0+120x60'
     promql_expr_test:
@@ -151,7 +151,7 @@ tests:
     interval: 1m
     input_series:
       - series: 'quorumlock_active_seconds_total{job="pay",instance="a",category="cron:backup",kind="lock",state="held_long"}'
-        values: '_x6 60+60x54'
+        values: '_x11 60+60x49'
       - series: 'quorumlock_active_seconds_total{job="pay",instance="b",category="other",kind="lock",state="waiting"}'
         values: '0+120x60'
     promql_expr_test:
@@ -256,3 +256,15 @@ tests:
       - eval_time: 60m
         expr: count_over_time(ALERTS{alertstate="firing"}[3d])
         exp_samples: []
+
+  - name: a job fails every ten minutes, and its process restarts each time
+    interval: 1m
+    input_series:
+      - series: 'quorumlock_jobs_total{job="pay",instance="a",category="other",outcome="failed"}'
+        values: '1 1 stale _x7 1 1 stale _x7 1 1 stale _x7 1 1 stale'
+      - series: 'up{job="pay",instance="a"}'
+        values: '1x40'
+    promql_expr_test:
+      - eval_time: 35m
+        expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="QuorumlockJobKeepsFailing"}', value: 1}]
