@@ -38,11 +38,6 @@ pub async fn connect_within(
     Ok(outcome.transpose()?.map(|()| (locks, excused)))
 }
 
-/// Whether the handle cannot log in until its credentials provider answers.
-pub fn awaits_provider(locks: &Locks) -> bool {
-    locks.pool.awaited_provider().is_some()
-}
-
 /// Reads the user and password from `file`, which the URL came from, for each new connection.
 ///
 /// A [provider](Builder::credentials) takes precedence.

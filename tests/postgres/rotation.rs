@@ -208,13 +208,14 @@ async fn a_standby_outlives_three_late_rotations_but_not_a_revocation() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_provider_that_hangs_costs_one_connect_timeout() {
-    let (_vault, builder) = with_vault(Postgres::shared().url(), None);
+async fn a_single_try_awaits_a_call_that_has_outlasted_an_earlier_login() {
+    let (vault, builder) = with_vault(Postgres::shared().url(), None);
     let locks = builder.connect_timeout(secs(3)).connect().await.unwrap();
 
-    let attempt = tokio::time::timeout(secs(2), locks.lock("a").try_acquire());
-    let error = attempt.await.unwrap().unwrap_err();
-    assert!(error.to_string().contains("the provider"), "{error}");
+    let attempt = tokio::spawn(locks.lock("slow provider").try_acquire());
+    assert!(!eventually(ms(500), || attempt.is_finished()).await);
+    vault.send_replace(Some("first"));
+    assert!(completes(attempt).await.unwrap().unwrap().is_held());
 }
 
 #[tokio::test]

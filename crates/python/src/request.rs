@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(crate) struct Request {
     resources: Vec<Resource>,
     pub(crate) ttl: Option<Duration>,
-    pub(crate) wait: Option<Duration>,
+    wait: Option<Duration>,
     min_validity: Option<Duration>,
     max_hold: Option<Duration>,
     fenced: bool,

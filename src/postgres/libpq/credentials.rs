@@ -78,7 +78,8 @@ impl Rotation {
 
         self.cache.refresh(clock::now());
         let Some(previous) = self.cache.latest() else {
-            let fresh = self.await_provider(timeout).await;
+            let limit = timeout.saturating_add(PROVIDER_HEAD_START);
+            let fresh = self.await_provider(limit).await;
             return connect_as(fresh.map_err(|cause| unavailable(&cause))?).await;
         };
         if let Ok(fresh) = self.cache.refreshed(PROVIDER_HEAD_START).await {
@@ -101,14 +102,10 @@ impl Rotation {
         }
     }
 
-    /// `timeout` counts from the start of the call, so that a hung one does not cost each login as much.
+    /// Each login has its own `timeout`, since a call that has outlasted an earlier one may only be slow.
     async fn await_provider(&self, timeout: Duration) -> Result<Credentials, String> {
-        let call = self.cache.asked_at();
-        *lock(&self.awaited_call) = call;
-
-        let age = call.map_or(Duration::ZERO, |began| clock::now().since(began));
-        let time_left = timeout.max(PROVIDER_HEAD_START).saturating_sub(age);
-        self.cache.refreshed(time_left).await
+        *lock(&self.awaited_call) = self.cache.asked_at();
+        self.cache.refreshed(timeout).await
     }
 
     /// Tries `login`, and the last accepted one from the masters file if the server refuses it.
