@@ -87,8 +87,8 @@ pub enum FaultKind {
     Untrusted,
     /// The server answered with another error.
     Server,
-    /// The credentials provider failed or has not answered yet, or the server has just begun to refuse
-    /// its answers.
+    /// The credentials provider failed or has not answered yet, or the server has refused a token that
+    /// it may yet renew.
     Credentials,
     /// The server restarted or lost data during this period, so it cannot tell whether a job has run.
     RecordLost,
@@ -426,19 +426,25 @@ impl Fault {
     }
 
     /// Reclassifies the fault of a login with a provider's token, which Azure refuses with `ERR WRONGPASS`.
-    pub(super) fn of_token(mut self) -> Self {
+    ///
+    /// It stays transient, like any other `ERR`.
+    pub(super) fn of_token(self) -> Self {
         let detail = self.detail.as_deref().unwrap_or_default();
-        if self.kind == FaultKind::Server && detail.contains("WRONGPASS") {
-            self.kind = FaultKind::Auth;
+        match self.kind == FaultKind::Server && detail.contains("WRONGPASS") {
+            true => self.into_stale_token(),
+            false => self,
         }
-        self
     }
 
     /// Makes a refused login transient while the provider may be about to renew its token.
-    pub(crate) fn unless_rotating(mut self, cache: &CredentialsCache) -> Self {
-        if self.kind != FaultKind::Auth || !cache.handle_refused(clock::now()) {
-            return self;
+    pub(crate) fn unless_rotating(self, cache: &CredentialsCache) -> Self {
+        match self.kind == FaultKind::Auth && cache.handle_refused(clock::now()) {
+            true => self.into_stale_token(),
+            false => self,
         }
+    }
+
+    fn into_stale_token(mut self) -> Self {
         self.kind = FaultKind::Credentials;
         self.explained("authentication failed with the provider's latest answer")
     }

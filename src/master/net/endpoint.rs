@@ -331,7 +331,7 @@ impl Endpoint {
         let mut untrusted = None;
         if let Some(previous) = cache.latest() {
             match attempt(&previous).await {
-                Err(fault) if fault.kind() == FaultKind::Auth => {}
+                Err(fault) if matches!(fault.kind(), FaultKind::Auth | FaultKind::Credentials) => {}
                 Err(fault) if fault.kind() == FaultKind::Untrusted => untrusted = Some(fault),
                 outcome => return outcome,
             }

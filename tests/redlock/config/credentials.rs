@@ -144,7 +144,7 @@ async fn a_standby_outlives_three_late_rotations_but_not_a_revocation() {
 }
 
 #[tokio::test]
-async fn err_wrongpass_is_a_refusal_only_with_a_provider() {
+async fn err_wrongpass_names_the_provider_and_ends_no_wait() {
     let master = ScriptedMaster::start();
     let refusal = Fault::error("ERR WRONGPASS invalid username-password pair");
     master.rule(FaultRule::any(refusal));
@@ -155,14 +155,17 @@ async fn err_wrongpass_is_a_refusal_only_with_a_provider() {
     let error = fixed.lock("a").try_acquire().await.unwrap_err();
     assert!(error.to_string().contains("server error"), "{error}");
 
-    // This is a first login, so the refusal ends the wait.
     let builder = builder.credentials(|_| async { Ok(Credentials::new("app", "stale")) });
     let redlock = builder.connect().await.unwrap();
-    let error = completes(redlock.lock("a").acquire()).await.unwrap_err();
-    assert!(
-        error.to_string().contains("authentication failed"),
-        "{error}"
-    );
+    let error = redlock.lock("a").try_acquire().await.unwrap_err();
+
+    let wait = tokio::spawn(redlock.lock("a").acquire());
+    assert!(!eventually(ms(500), || wait.is_finished()).await);
+    master.lift_all();
+    assert!(completes(wait).await.unwrap().unwrap().is_held());
+
+    let cause = "authentication failed with the provider's latest answer";
+    assert!(error.to_string().contains(cause), "{error}");
 }
 
 #[tokio::test]
