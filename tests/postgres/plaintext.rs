@@ -3,6 +3,7 @@
 use crate::sslmode::{OPTIONAL, PLAIN, REQUIRED, TLS};
 use crate::sslmode::{encryption_of_locks, server, set_rules, tls_server};
 use crate::support::{completes, eventually, ms, secs};
+use quorumlock::__private::connect_within;
 use quorumlock::postgres::{Builder, Locks};
 use quorumlock_masters::Postgres;
 use std::io;
@@ -12,6 +13,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+/// The first bytes of such a record in TLS 1.3.
+const ENCRYPTED_RECORD: [u8; 3] = [23, 3, 3];
 
 #[derive(Clone, Copy, PartialEq)]
 enum Action {
@@ -20,6 +25,8 @@ enum Action {
     Hold,
     HangUp,
     StallHandshake,
+    /// Hangs up when the client has completed its handshake.
+    BreakLogin,
 }
 
 /// Takes a connection's number, and whether it requests TLS.
@@ -79,16 +86,23 @@ impl Proxy {
             client.write_all(b"S").await?;
             client.read_to_end(&mut Vec::new()).await?;
         }
-        if action != Action::Pass {
+        if !matches!(action, Action::Pass | Action::BreakLogin) {
             return Ok(());
         }
 
         let (mut from_server, mut to_server) = TcpStream::connect(to).await?.into_split();
         let (mut from_client, mut to_client) = client.into_split();
-        tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
+        let replies =
+            tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
 
         let mut bytes = length.to_be_bytes().to_vec();
         while from_client.read_buf(&mut bytes).await? > 0 {
+            let is_encrypted = bytes.windows(3).any(|part| part == ENCRYPTED_RECORD);
+            if action == Action::BreakLogin && is_encrypted {
+                replies.abort();
+                break;
+            }
+
             self.connections()[number].sent.extend(&bytes);
             to_server.write_all(&bytes).await?;
             bytes.clear();
@@ -168,8 +182,42 @@ async fn one_late_connection_exposes_no_password() {
 #[ignore = "needs postgres"]
 async fn one_broken_connection_exposes_no_password() {
     let server = password_server();
-    let proxy = Proxy::start(&server, |number, _| only_if(number == 0, Action::HangUp)).await;
-    assert_encrypts(&server, &proxy, &proxy.connect().await).await;
+    let rules: [Rule; 2] = [
+        |number, _| only_if(number == 0, Action::HangUp),
+        |number, _| only_if(number == 0, Action::BreakLogin),
+    ];
+    for rule in rules {
+        let proxy = Proxy::start(&server, rule).await;
+        assert_encrypts(&server, &proxy, &proxy.connect().await).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_path_that_breaks_every_encrypted_login_still_locks() {
+    let server = password_server();
+    let proxy = Proxy::start(&server, |_, is_tls| only_if(is_tls, Action::BreakLogin)).await;
+
+    let _guard = proxy.connect().await.lock("a").try_acquire().await.unwrap();
+    assert_eq!(proxy.leaks(), [2]);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_path_that_hangs_up_on_tls_is_tested_and_reported_once() {
+    let server = password_server();
+    let proxy = Proxy::start(&server, |_, is_tls| only_if(is_tls, Action::HangUp)).await;
+    let locks = proxy.connect().await;
+    let _guards = crate::pool::hold(&locks, 5).await;
+
+    // Only the one greeting reaches the server without a password.
+    let passed = proxy
+        .connections()
+        .iter()
+        .filter(|it| !it.sent.is_empty())
+        .count();
+    assert_eq!(passed, proxy.leaks().len() + 1);
+    assert_eq!(locks.take_notices().len(), 1);
 }
 
 #[tokio::test]
@@ -286,6 +334,19 @@ async fn the_test_of_a_path_counts_against_neither_a_wait_nor_the_connect_timeou
         .send_replace(|_, is_tls| only_if(is_tls, Action::Hold));
     let guard = locks.lock("a").wait(secs(3)).acquire().await.unwrap();
     assert!(guard.is_held());
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn the_login_that_follows_a_stall_is_excused_too() {
+    let server = password_server();
+    let proxy = Proxy::start(&server, STALLING).await;
+    let builder = proxy.builder("postgres?options=-c%20post_auth_delay%3D3");
+
+    let began = Instant::now();
+    let (_locks, excused) = connect_within(builder, secs(60)).await.unwrap().unwrap();
+    let counted = began.elapsed().saturating_sub(excused);
+    assert!(counted < secs(3), "{counted:?}");
 }
 
 #[tokio::test]

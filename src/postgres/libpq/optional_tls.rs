@@ -2,11 +2,12 @@
 //!
 //! Invariants:
 //! 1. Plaintext follows a refusal of TLS, of the handshake or of the authentication, as in libpq. It also
-//!    follows an error of the client, such as a missing password, and a [test of the path](super::stall).
+//!    follows an error of the client, such as a missing password, a second broken login, and a
+//!    [test of the path](super::stall).
 //! 2. A password that the server has accepted over TLS is not sent again.
 //! 3. The time spent on TLS counts against no timeout. It is excused only once the server has
 //!    answered, so a silent server fails as early as without TLS.
-//! 4. Logins begin in plaintext while a path stalls TLS.
+//! 4. Logins begin in plaintext while a path stalls TLS or hangs up on it.
 
 use super::authentication::Authentication;
 use super::close_notify;
@@ -85,7 +86,15 @@ impl OptionalTls {
 
     async fn tls_first(&self, login: &Login<'_>) -> Result<Session, Fault> {
         let began = clock::now();
-        let failure = match self.over_tls(login).await {
+        let mut outcome = self.over_tls(login).await;
+
+        // One broken connection is no evidence against TLS, and the server may have accepted the password.
+        if matches!(&outcome, Err(Failure::Login(fault)) if is_broken(fault)) {
+            outcome = self.over_tls(login).await;
+            self.excuse(began);
+        }
+
+        let failure = match outcome {
             Ok(session) => return Ok(session),
             Err(Failure::NotOffered(opened)) => return login.in_plaintext(opened).await,
             Err(Failure::Unrelated(fault)) => return Err(fault),
@@ -95,7 +104,22 @@ impl OptionalTls {
 
         self.excuse(began);
         let session = login.in_plaintext(login.open().await?).await;
-        session.map_err(|in_plaintext| explain(failure, in_plaintext))
+        let session = match session {
+            Ok(session) => session,
+            Err(in_plaintext) => return Err(explain(failure, in_plaintext)),
+        };
+
+        match failure {
+            // On a distant server, a short wait needs all of its time to prepare the session.
+            Failure::Stalled => self.excuse(began),
+            // Only now is it a verdict, since a proxy also hangs up while its server restarts.
+            Failure::Broken(_) => {
+                self.paths
+                    .handle_stall(&login.target, login.timeout, clock::now())
+            }
+            _ => {}
+        }
+        Ok(session)
     }
 
     async fn plaintext_first(&self, login: &Login<'_>) -> Result<Session, Fault> {
@@ -198,6 +222,12 @@ impl<S: TlsStream + Unpin> TlsConnect<S> for Established {
     fn connect(self, stream: S) -> Self::Future {
         ready(Ok(stream))
     }
+}
+
+/// An alert of TLS has the kind `Unreachable`.
+fn is_broken(fault: &Fault) -> bool {
+    use FaultKind::{ConnectionLost, Terminated, Unreachable};
+    matches!(fault.kind(), ConnectionLost | Terminated | Unreachable)
 }
 
 fn lacks_rule(fault: &Fault) -> bool {

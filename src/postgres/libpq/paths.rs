@@ -55,7 +55,7 @@ impl Paths {
         }
     }
 
-    /// Records that a test was late by `limit`, unless another login has negotiated meanwhile.
+    /// Records that a test has failed, unless another login has negotiated. Its retests get `limit`.
     pub(super) fn handle_stall(&self, target: &Target, limit: Duration, now: Moment) {
         let verdict = Path::Stalls {
             since: now,
