@@ -165,6 +165,7 @@ async fn a_wrong_password_has_the_samples_of_a_failed_acquisition() {
         "quorumlock_attempts_total refused: 1",
         "quorumlock_faults_total SERVER auth: 1",
         "quorumlock_master_faults_total SERVER connect: 1",
+        "quorumlock_requests_total other lock failed: 1",
         "quorumlock_votes_total SERVER failed: 1",
     ];
     assert_eq!(counted, expected);
