@@ -1,7 +1,7 @@
 //! Prints measurements next to their limits. With `--check`, a figure beyond its limit exits with 1.
 //!
 //! A limit detects a regression on any host. So it bounds a count, a size or a ratio within one run,
-//! never a time, and leaves room for noise.
+//! or a time under a load that is scaled to the host, and leaves room for noise.
 
 use std::process::ExitCode;
 

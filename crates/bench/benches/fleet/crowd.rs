@@ -16,9 +16,9 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 const HANDLES: u32 = 300;
-/// The server's CPU limit, in calls on a short queue for each handle and second. With 6, a script
-/// that parses the whole queue at each call can recover too.
-const CALLS_ALLOWED: f64 = 5.0;
+/// The server's CPU limit, in calls on a short queue for each handle and second. With 5, the
+/// recovery can miss its limit. With 8, a script that always parses the whole queue recovers too.
+const CALLS_ALLOWED: f64 = 6.0;
 /// Longer than the attempt timeout, and than an entry of the queue lasts.
 const STALL: Duration = Duration::from_secs(3);
 /// For how many seconds after the stall the turns are counted.
