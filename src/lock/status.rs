@@ -350,6 +350,7 @@ impl Status {
     /// How many handles, usually one per process, are in the queue for the lock or its permits.
     ///
     /// A queue lists at most 128, and only those with fair waiting. Sets of resources do not queue.
+    /// A dead waiter may be counted for about 3 s.
     ///
     /// # Errors
     /// A master's fault, if none was found and no quorum could be read, as when the ACL forbids
