@@ -180,7 +180,7 @@ fn deferred_fsync(fsync: &Fsync) -> Option<String> {
 
 /// Possible data loss is a warning if clients quarantine restarted masters, and a danger otherwise.
 fn data_loss(deployment: &Deployment, masters: &[usize], what: String, lost: &str) -> Finding {
-    let fix = "CONFIG SET appendonly yes, appendfsync always and no-appendfsync-on-rewrite no, and the same in the configuration file.";
+    let fix = "CONFIG SET appendonly yes, appendfsync always and no-appendfsync-on-rewrite no, and the same in the configuration file. Before a restart, wait until INFO persistence shows that the rewrite has finished.";
     if deployment.restarts == Restarts::Off {
         let why = format!(
             "{lost}. With --restarts off the master votes again immediately, so two clients can hold the same lock."

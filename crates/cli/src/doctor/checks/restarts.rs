@@ -233,6 +233,6 @@ fn disabled(deployment: &Deployment) -> Finding {
     );
     Finding::warning("restarts", &young, what).with_advice(
         "If it lost locks that are still held, another client can acquire them.",
-        "Fsync every write (appendonly yes, appendfsync always), or remove --restarts off.",
+        "Fsync every write (CONFIG SET appendonly yes and appendfsync always, and the same in the configuration file; let the rewrite finish before a restart), or remove --restarts off.",
     )
 }
