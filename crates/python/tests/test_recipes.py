@@ -81,7 +81,7 @@ def test_recipe_serves_more_requests_than_there_are_threads(redlock):
 @contextlib.contextmanager
 def bounded(redlock, charge):
     names = dict(app=FastAPI(), quorumlock=quorumlock, redlock=redlock, charge=charge)
-    exec(snippet("ThreadPoolExecutor"), names)
+    exec(snippet("pool = ThreadPoolExecutor"), names)
     with names["pool"]:
         yield names["app"]
 
@@ -391,7 +391,7 @@ def test_django_consumer_blocks_no_other_and_returns_its_connection(program, dat
             connection.cursor().execute({CHARGE_ONCE!r}.format(payment))
 
         app = fastapi.FastAPI()
-        exec({snippet("ThreadPoolExecutor")!r})
+        exec({snippet("pool = ThreadPoolExecutor")!r})
         exec({snippet("close_old_connections")!r})
 
         async def main():
