@@ -553,6 +553,32 @@ def test_calls_that_fork_wait_neither_for_themselves_nor_for_each_other(run, fle
     run(code, library).expect("locked")
 
 
+@pytest.mark.parametrize("job", ["command", "lambda: asyncio.run(spawn())"], ids=["exec", "loop"])
+def test_provider_can_await_a_process_that_another_thread_starts(run, job):
+    code = f"""
+        import asyncio, subprocess
+        from concurrent.futures import ThreadPoolExecutor
+        quorumlock._forks._FORK_SECONDS = 600
+
+        def command():
+            subprocess.run(["true"], preexec_fn=os.setsid)
+
+        async def spawn():  # uvloop forks like this for every subprocess.
+            if (child := os.fork()) == 0:
+                os._exit(0)
+            os.waitpid(child, 0)
+
+        def token():
+            with ThreadPoolExecutor() as pool:
+                pool.submit({job}).result()
+            return "shared"
+
+        with redlock.lock(key, wait=30):
+            print("locked")
+    """
+    run(code).expect("locked")
+
+
 def test_call_that_hangs_delays_only_one_fork(run):
     code = """
         asked = threading.Event()

@@ -5,9 +5,12 @@ Invariants:
 2. A call that hangs delays only one fork.
 3. A thread with a call of its own does not wait. Either the provider itself forks, or the calls are
    greenlets, which cannot run meanwhile and go on in the child.
+4. Nor does `subprocess`, whose child calls no provider, or an event loop. A provider may be awaiting
+   that loop, and uvloop forks for every subprocess.
 """
 
 import _thread
+import asyncio
 import contextlib
 import functools
 import os
@@ -64,6 +67,10 @@ def _this_process() -> _Process:
 
 
 def _pause() -> None:
+    caller = sys._getframe().f_back
+    if asyncio._get_running_loop() or (caller and caller.f_globals.get("__name__") == "subprocess"):
+        return
+
     process = _this_process()
     if any(call.thread == _thread.get_native_id() for call in process.calls.copy()):
         return
