@@ -421,6 +421,67 @@ async fn a_login_that_queued_at_a_proxy_needs_only_one_place() {
     }
 }
 
+/// Forwards one connection at a time to `port`, and hangs up on the others. Returns its address.
+///
+/// A plaintext connection keeps its place for a moment after its end, as before a distant server.
+async fn admit_only_one(port: u16) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+
+    let forward = async move |client: &mut TcpStream| {
+        let length = client.read_u32().await?;
+        let mut backend = TcpStream::connect(("127.0.0.1", port)).await?;
+        backend.write_u32(length).await?;
+
+        let (mut from_client, mut to_client) = client.split();
+        let (mut from_server, mut to_server) = backend.split();
+        tokio::select! {
+            _ = tokio::io::copy(&mut from_client, &mut to_server) => {}
+            _ = tokio::io::copy(&mut from_server, &mut to_client) => {}
+        }
+        if length != 8 {
+            tokio::time::sleep(ms(50)).await;
+        }
+        std::io::Result::Ok(())
+    };
+    let refuse = async |listener: &TcpListener| while listener.accept().await.is_ok() {};
+
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            tokio::select! {
+                biased;
+                _ = forward(&mut client) => {}
+                () = refuse(&listener) => {}
+            }
+        }
+    });
+    address
+}
+
+async fn locks_through_one_place(reply: Option<&'static str>) {
+    let server = server();
+    set_rules(&server, OPTIONAL);
+    let (port, _) = break_tls(&server, reply).await;
+
+    let url = format!("postgres://{APP}@{}/postgres", admit_only_one(port).await);
+    let builder = Locks::builder(url).connect_timeout(secs(2));
+    let locks = completes(builder.connect()).await.unwrap();
+    let _guard = completes(locks.lock("a").acquire()).await.unwrap();
+    assert_eq!(encryption_of_locks(&server), PLAIN);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_path_that_stalls_tls_needs_only_one_place() {
+    locks_through_one_place(Some("S")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_path_that_hangs_up_on_tls_needs_only_one_place() {
+    locks_through_one_place(None).await;
+}
+
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn a_path_that_begins_to_stall_tls_is_detected() {

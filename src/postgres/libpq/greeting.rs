@@ -7,10 +7,13 @@ use super::authentication::Authentication;
 use super::login::{Login, may_require_tls};
 use super::transport::{Connection, Pending};
 use crate::master::{Fault, FaultKind};
-use crate::postgres::fault::from_postgres;
+use crate::postgres::fault::{from_io, from_postgres};
 use crate::postgres::session::Session;
+use crate::sys::clock;
 use std::net::Shutdown;
 use std::time::Duration;
+use tokio::io;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_postgres::{Config, NoTls};
 
@@ -21,10 +24,15 @@ pub(super) struct Greeting<'a> {
     login: &'a Login<'a>,
     authentication: Authentication,
     /// The login, until the server has answered it.
-    unanswered: Option<Pending<'a, Session>>,
-    /// Its session, if the server wanted no password.
-    session: Option<Box<Session>>,
+    unanswered: Option<Pending<'a, Answer>>,
+    answer: Option<Answer>,
     is_closing: bool,
+}
+
+enum Answer {
+    Accepted(Box<Session>),
+    /// The client has hung up, and keeps the socket only to see the server do so too.
+    NeedsPassword(TcpStream),
 }
 
 impl<'a> Greeting<'a> {
@@ -33,73 +41,91 @@ impl<'a> Greeting<'a> {
             login,
             authentication: Authentication::default(),
             unanswered: None,
-            session: None,
+            answer: None,
             is_closing: false,
         }
     }
 
-    /// Returns whether the server answers, other than by refusing plaintext.
+    /// Returns how long the server took to answer, or `None` if it did not or refused plaintext.
     ///
-    /// If this is cancelled, the greeting stays open.
-    pub(super) async fn send(&mut self) -> bool {
+    /// If this is cancelled, the greeting stays open until it is sent again.
+    pub(super) async fn send(&mut self) -> Option<Duration> {
         use FaultKind::{Auth, Loading, Pooled, Server, WrongPlace};
 
+        let sent = clock::now();
+        self.authentication = Authentication::default();
         self.authentication.withhold_password(true);
         let login = Box::pin(log_in(self.login, self.authentication.clone()));
         let outcome = self.unanswered.insert(login).await;
         self.unanswered = None;
 
-        match outcome {
-            Ok(session) => {
-                self.session = Some(Box::new(session));
+        let is_answered = match outcome {
+            Ok(answer) => {
+                self.answer = Some(answer);
                 true
             }
-            Err(_) if self.authentication.has_withheld() || self.authentication.is_accepted() => {
-                true
-            }
+            Err(_) if self.authentication.is_accepted() => true,
             Err(fault) if may_require_tls(&fault) => false,
             Err(fault) => matches!(fault.kind(), Auth | Loading | Pooled | Server | WrongPlace),
-        }
+        };
+        is_answered.then(|| clock::now().since(sent))
     }
 
     pub(super) fn is_open(&self) -> bool {
-        !self.is_closing && (self.unanswered.is_some() || self.session.is_some())
+        let is_accepted = matches!(self.answer, Some(Answer::Accepted(_)));
+        !self.is_closing && (self.unanswered.is_some() || is_accepted)
     }
 
     /// Completes the login of an open greeting, now with the password.
-    pub(super) async fn finish(self) -> Result<Session, Fault> {
+    pub(super) async fn finish(mut self) -> Result<Session, Fault> {
         self.authentication.withhold_password(false);
-        match (self.session, self.unanswered) {
-            (Some(session), _) => Ok(*session),
-            (None, Some(login)) if !self.authentication.has_withheld() => login.await,
+        if let Some(login) = self.unanswered {
+            self.answer = Some(login.await?);
+        }
+
+        match self.answer {
+            Some(Answer::Accepted(session)) => Ok(*session),
             // The server has asked for the password just now.
-            (None, failed) => {
-                drop(failed);
-                self.login.in_plaintext(self.login.open().await?).await
-            }
+            _ => self.login.in_plaintext(self.login.open().await?).await,
         }
     }
 
-    /// Hangs up. The server closes its side of a session only once it has freed the slot.
+    /// Hangs up. A server or proxy closes its side only once it has freed the place.
     pub(super) async fn close(&mut self) {
         self.is_closing = true;
         self.unanswered = None;
 
-        if let Some(session) = &self.session {
-            session.socket.shutdown(Shutdown::Write).unwrap_or(());
-            timeout(CLOSE_TIMEOUT, session.ended()).await.unwrap_or(());
+        match &mut self.answer {
+            Some(Answer::Accepted(session)) => {
+                session.socket.shutdown(Shutdown::Write).unwrap_or(());
+                timeout(CLOSE_TIMEOUT, session.ended()).await.unwrap_or(());
+            }
+            Some(Answer::NeedsPassword(socket)) => {
+                drop(timeout(CLOSE_TIMEOUT, io::copy(socket, &mut io::sink())).await);
+            }
+            None => {}
         }
-        self.session = None;
+        self.answer = None;
     }
 }
 
-async fn log_in(login: &Login<'_>, authentication: Authentication) -> Result<Session, Fault> {
+async fn log_in(login: &Login<'_>, authentication: Authentication) -> Result<Answer, Fault> {
+    let watcher = authentication.clone();
     let start = |config: Config, socket| async move {
-        let started = config
-            .connect_raw(authentication.watch(socket), NoTls)
-            .await;
+        let started = config.connect_raw(watcher.watch(socket), NoTls).await;
         let (client, connection) = started.map_err(from_postgres)?;
         Ok((client, Connection::new(connection)))
     };
-    login.finish(login.open().await?, start).await
+
+    let opened = login.open().await?;
+    let socket = opened.stream.duplicate().map_err(from_io)?;
+    match login.finish(opened, start).await {
+        Ok(session) => Ok(Answer::Accepted(Box::new(session))),
+        Err(_) if authentication.has_withheld() => {
+            socket.shutdown(Shutdown::Write).unwrap_or(());
+            let socket = TcpStream::from_std(socket.into()).map_err(from_io)?;
+            Ok(Answer::NeedsPassword(socket))
+        }
+        Err(fault) => Err(fault),
+    }
 }

@@ -103,10 +103,9 @@ impl PathTest<'_> {
             () = self.until_late() => {}
         }
 
-        let sent = clock::now();
-        if greeting.send().await {
+        if let Some(answer_time) = self.greet(greeting).await {
             self.answered.set(()).unwrap_or(());
-            let second = self.negotiate_again(greeting, clock::now().since(sent));
+            let second = self.negotiate_again(greeting, answer_time);
             if let Some(outcome) = self.excused(second).await {
                 return outcome;
             }
@@ -123,6 +122,21 @@ impl PathTest<'_> {
         if self.tls.paths.negotiates(&self.login.target) {
             pending::<()>().await;
         }
+    }
+
+    /// Returns how long the server took to answer, if it did.
+    async fn greet(&self, greeting: &mut Greeting<'_>) -> Option<Duration> {
+        if !self.first_fault.initialized() {
+            // A stalled negotiation may hold a proxy's last place, so the greeting starts again after it.
+            let timed_out = async { self.first_fault.wait().await.kind() == FaultKind::Timeout };
+            tokio::select! {
+                biased;
+                Some(answer_time) = greeting.send() => return Some(answer_time),
+                true = timed_out => self.tls.excuse(self.began),
+                else => return None,
+            }
+        }
+        greeting.send().await
     }
 
     /// Returns `None` if the outcome proves nothing. A server that was slow to answer gets more time.
