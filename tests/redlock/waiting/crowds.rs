@@ -59,7 +59,14 @@ fn all_waiters_report_another_holder_with_the_masters_answers() {
         let _guard = holder.lock_all(["a", "a#slot:1"]).acquire().await.unwrap();
         let redlock = connect_all(fleet.urls()).await;
         for (lock, tasks) in each_kind(&redlock).into_iter().zip([1_000, 50, 50, 50]) {
+            // A busy machine can delay the first answer beyond the crowd's wait.
+            let earlier = redlock.attempts().made;
+            let head = tokio::spawn(lock.clone().wait(ms(600_000)).acquire());
+            assert!(eventually(SOON, || redlock.attempts().made > earlier).await);
+
             refusals(lock, tasks).await.iter().for_each(assert_denied);
+            head.abort();
+            assert!(head.await.unwrap_err().is_cancelled());
         }
     });
 }
