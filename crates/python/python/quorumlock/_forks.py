@@ -5,8 +5,8 @@ Invariants:
 2. A call that hangs delays only one fork.
 3. A thread with a call of its own does not wait. Either the provider itself forks, or the calls are
    greenlets, which cannot run meanwhile and go on in the child.
-4. Nor does `subprocess`, whose child calls no provider, or an event loop. A provider may be awaiting
-   that loop, and uvloop forks for every subprocess.
+4. Nor does `subprocess`, whose child calls no provider, or an event loop. A provider may be
+   awaiting that loop, and uvloop forks for every subprocess.
 """
 
 import _thread
