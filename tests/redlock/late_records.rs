@@ -67,6 +67,24 @@ async fn a_handle_records_a_bounded_number_and_reuses_the_room() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_delete_that_waits_for_its_master_removes_the_record_too() {
+    let masters = paused().await;
+    let guard = old_lock(&masters, "a").await;
+    guard.extend(secs(60)).await.unwrap();
+    sleep(secs(1)).await;
+    assert!(has_record(&masters, "a"));
+
+    masters.fail(0);
+    sleep(secs(1)).await;
+    guard.release().await.unwrap();
+    sleep(secs(1)).await;
+
+    masters.recover(0);
+    assert!(masters.close(PATIENCE).await.is_empty());
+    assert!(!has_record(&masters, "a"));
+}
+
 #[tokio::test]
 async fn a_fenced_holder_is_not_taken_for_a_leader() {
     let fleet = Fleet::start(3);

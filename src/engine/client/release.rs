@@ -8,6 +8,7 @@ use crate::engine::shared::{Claim, LockState, Release, Report};
 use crate::master::{Fault, NotifyMode};
 use crate::quorum::{Deletion, Moment, ReleaseOutcome, ReleaseRound};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -62,7 +63,11 @@ impl Run {
             }
         }
 
-        cx.sync_record(&run.claim);
+        // The links remove a late record with each delete. Other records have no bound on their
+        // number, so they must not hold up the deletes.
+        if !run.claim.is_record_late.load(Ordering::Relaxed) {
+            cx.sync_record(&run.claim);
+        }
         run
     }
 

@@ -475,6 +475,43 @@ fn connected_groups(masters: usize) -> Fixture {
     fixture
 }
 
+#[test]
+fn a_late_record_is_removed_in_the_batch_of_its_delete_however_long_that_waits() {
+    let mut fixture = Fixture::new(1);
+    let locks = Vec::from_iter((0..1_000).map(|number| {
+        let (_, mut granted) = fixture.acquire(&number.to_string());
+        fixture.exchange(0, &Value::Okay);
+        granted.try_recv().unwrap().unwrap().0
+    }));
+
+    // The last of these is the last delete that fits into the first batch.
+    let recorded = [0, 1, HIGH_WATER_MARK / 2 - 3];
+    for number in recorded {
+        let claim = &locks[number].claim;
+        claim.record.set("holder".into()).unwrap();
+        claim.is_record_late.store(true, Ordering::Relaxed);
+    }
+    for lock in locks {
+        let release = Release {
+            claim: Arc::clone(&lock.claim),
+            ttl: lock.end(),
+            patient: false,
+            caller: oneshot::channel().0,
+        };
+        fixture.send(Request::Release(release, Some(lock)));
+    }
+    fixture.wait(TIMEOUT);
+    fixture.client.advance(fixture.now);
+
+    let batches = std::iter::from_fn(|| fixture.client.poll_batch(0, fixture.now));
+    let records = batches.map(|batch| {
+        let sent = batch.pipeline.get_packed_pipeline();
+        let sent = String::from_utf8_lossy(&sent);
+        sent.matches("quorumlock:holder:").count()
+    });
+    assert_eq!(Vec::from_iter(records), [recorded.len(), 0]);
+}
+
 /// Locks and releases for two minutes. The first group confirms after each of `delays` in turn, in
 /// milliseconds, and all other replies come at once. Returns the erratic masters.
 fn erratic_groups(delays: &[u64]) -> Vec<usize> {
