@@ -196,6 +196,7 @@ fn released_metrics_keep_their_names_types_and_labels() {
     let released = [
         include_str!("../compatibility/fixtures/metrics.txt"),
         include_str!("../compatibility/fixtures/2efbe1b1/metrics.txt"),
+        include_str!("../compatibility/fixtures/9be95f84/metrics.txt"),
     ];
     for line in released.into_iter().flat_map(str::lines) {
         let words: Vec<_> = line.split(' ').collect();

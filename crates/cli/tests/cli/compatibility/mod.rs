@@ -36,6 +36,7 @@ fn commits() -> impl Iterator<Item = &'static str> {
 /// - 7 adds PostgreSQL's table of periods.
 /// - 8 adds the scenario key `fence-reads`.
 /// - 9 to 11 add no stored record.
+/// - 12 also writes a holder record, with an empty label, for an unlabelled lock that is held long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Release(pub(crate) usize);
 

@@ -94,6 +94,24 @@ fn check_kinds(release: Release) {
     assert!(status.expect(0).out.contains("deploy-42"), "{status:?}");
 }
 
+/// A lock that the release's Python package, which sets no label, has held for longer than its TTL.
+#[test]
+fn a_late_holder_record_names_its_process() {
+    for release in Release::since(12) {
+        let (fleet, dump) = (release.fleet(3), release.read("long_hold.jsonl"));
+        dump::load(&fleet, &dump, |_| true);
+        let record = fleet[0].get("quorumlock:holder:locks:long").unwrap();
+        let record = String::from_utf8(record).unwrap();
+        let [_token, _since, pid, _fence, host, ""] = Vec::from_iter(record.split(' '))[..] else {
+            panic!("not a record with an empty label: {record:?}");
+        };
+
+        let status = new(&fleet, "status long").expect(0).out.clone();
+        assert!(status.contains(&format!("pid {pid} on {host}")), "{status}");
+        new(&fleet, "run long -n -- true").expect(75);
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_waiter_joins_a_released_queue() {
