@@ -51,10 +51,26 @@ impl Keys {
         self.as_slice().first().map_or(&[], |key| &**key)
     }
 
+    /// Whether a proxy that honours hash tags could store these keys on different shards.
+    pub(crate) fn may_span_shards(&self) -> bool {
+        let Self::Set(keys) = self else {
+            return false;
+        };
+        let tag = hash_tag(self.first());
+        tag.is_none() || keys.iter().any(|key| hash_tag(key) != tag)
+    }
+
     /// The approximate encoded size, for sizing buffers: 16 bytes per key are for RESP framing.
     pub(crate) fn bytes(&self) -> usize {
         self.iter().map(|key| key.len() + 16).sum()
     }
+}
+
+/// The part of a key that decides its shard: from its first `{` to the next `}`, unless that is empty.
+pub(super) fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+    let tag = &key[key.iter().position(|byte| *byte == b'{')?..];
+    let end = tag.iter().position(|byte| *byte == b'}')?;
+    (end > 1).then_some(&tag[..=end])
 }
 
 impl fmt::Debug for Keys {
@@ -78,5 +94,27 @@ mod tests {
         assert_eq!((set.len(), set.first()), (2, b"b".as_slice()));
         let none = Keys::of(Vec::new());
         assert_eq!((none.len(), none.first()), (0, b"".as_slice()));
+    }
+
+    #[test]
+    fn only_the_first_braces_are_a_hash_tag() {
+        assert_eq!(hash_tag(b"a}{b}{c}:"), Some(&b"{b}"[..]));
+        assert_eq!(hash_tag(b"{{b}}"), Some(&b"{{b}"[..]));
+        for untagged in ["", "locks:", "{}{b}", "{locks"] {
+            assert_eq!(hash_tag(untagged.as_bytes()), None, "{untagged}");
+        }
+    }
+
+    #[test]
+    fn a_set_stays_on_one_shard_only_with_a_common_hash_tag() {
+        let may_span = |names: &[&str]| {
+            let keys = names.iter().map(|name| Key::from(name.as_bytes()));
+            Keys::of(keys.collect()).may_span_shards()
+        };
+        assert!(!may_span(&["a"]));
+        assert!(!may_span(&["{x}:a", "b:{x}"]));
+        assert!(may_span(&["a", "b"]));
+        assert!(may_span(&["{x}:a", "b"]));
+        assert!(may_span(&["{x}:a", "{x}:b", "{y}:c"]));
     }
 }

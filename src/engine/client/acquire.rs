@@ -27,6 +27,11 @@ use tokio::sync::oneshot;
 /// How long after the attempt's timeout a background raise may still be answered.
 const SPREAD_GRACE: Duration = Duration::from_secs(1);
 
+/// It names neither the set nor the master, so that a handle gives it only once.
+const SET_BEHIND_PROXY: &str = "several names without a common hash tag are locked together on a \
+    master that may be a proxy; if that has several shards, another client can lock one of them \
+    too. Give all clients a prefix such as '{locks}:', and enable hash tags in the proxy";
+
 /// The state of some keys' counters across the masters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Counters {
@@ -247,6 +252,11 @@ impl Run {
         // The socket may have been replaced while a probe was waiting.
         if let Err(fault) = cx.links.check_voter(master, now) {
             return self.exclude(master, fault, now);
+        }
+
+        // It is not refused, since it works behind a proxy with one server.
+        if cx.links[master].may_be_proxy && self.claim.keys.may_span_shards() {
+            cx.telemetry.notice(SET_BEHIND_PROXY.to_owned());
         }
 
         let command = Command::Acquire {

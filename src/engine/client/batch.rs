@@ -1,7 +1,7 @@
 //! Encodes queued requests as one pipeline, and splits its replies among them.
 //!
-//! Consecutive calls of one script for single-key locks of any kind are merged into one command. A
-//! pipeline may end with two checks that decide whether its replies count:
+//! Consecutive calls of one script for single-key locks of any kind are [merged](merge()) into one command.
+//! A pipeline may end with two checks that decide whether its replies count:
 //! 1. The *confirmation*, on a replicated master: a write and a `WAIT`, which prove that the
 //!    primary still leads a majority of its group (R31).
 //! 2. The *admission check*: a read of the restart marker and the replication ID, which reveals a
@@ -411,7 +411,7 @@ impl Encoded {
                 request.encode(DeleteCommand::Script, &mut commands);
                 commands.pop().unwrap_or_default()
             };
-            for (cmd, calls) in merge(run.iter().map(encode)) {
+            for (cmd, calls) in merge(run.iter().map(encode), link.may_be_proxy) {
                 pipeline.add_command(cmd);
                 layout.push(match calls {
                     1 => Segment::Single(1),

@@ -74,6 +74,7 @@ pub(crate) struct Client {
 struct Context {
     settings: Arc<Settings>,
     advisory: Arc<Advisory>,
+    telemetry: Arc<Telemetry>,
     locks: LockFactory,
     quorum_config: QuorumConfig,
     links: Links,
@@ -101,6 +102,7 @@ impl Client {
             cx: Context {
                 settings: Arc::clone(settings),
                 advisory: Arc::clone(advisory),
+                telemetry: Arc::clone(telemetry),
                 locks,
                 quorum_config: settings.quorum_config,
                 links: Links::new(settings, advisory, telemetry, now),

@@ -4,6 +4,7 @@ use super::{secs, together};
 use crate::quorum::MAX_READERS;
 use crate::{ErrorKind, FaultKind, Guard, Lock, Redlock, Released};
 use quorumlock_masters::{Flavour, Server, eventually};
+use std::ops::Range;
 
 const EACH: usize = 8;
 
@@ -16,8 +17,13 @@ impl Fixture {
     /// The client may use `keys`.
     async fn start(flavour: &Flavour, keys: &[&str]) -> Self {
         let server = Server::builder().flavour(flavour.clone()).start().unwrap();
+        Self::on(server, keys).await
+    }
+
+    /// The client may use every command, and then gets these further ACL `rules`.
+    async fn on(server: Server, rules: &[&str]) -> Self {
         let user = ["ACL", "SETUSER", "worker", "on", ">secret", "+@all"];
-        server.command(&[&user, keys].concat()).unwrap();
+        server.command(&[&user, rules].concat()).unwrap();
         let url = format!("redis://worker:secret@{}", server.address());
         let builder = Redlock::builder().master(url).attempt_timeout(secs(20));
         let redlock = builder.connect().await.unwrap();
@@ -207,6 +213,26 @@ async fn a_script_serves_few_readers() {
     assert!(guards.iter().all(Result::is_ok));
     let evals = fixture.take_evals();
     assert!((2..EACH).contains(&evals), "{evals}");
+}
+
+#[tokio::test]
+async fn a_server_gets_merged_scripts_even_if_its_acl_forbids_info() {
+    for rules in [&["allkeys"][..], &["allkeys", "-info"]] {
+        let fixture = Fixture::on(Server::start(), rules).await;
+        let acquire = |name: usize| fixture.redlock.lock(name.to_string()).fenced();
+        let lock_each = async |names: Range<usize>| {
+            let attempts = names.map(|name| acquire(name).try_acquire());
+            let guards = together(&fixture.redlock, attempts).await;
+            Vec::from_iter(guards.into_iter().map(Result::unwrap))
+        };
+
+        // The first lock also waits for the server's admission, which takes scripts of its own.
+        let _first = lock_each(0..1).await;
+        fixture.take_evals();
+        let _others = lock_each(1..41).await;
+        let evals = fixture.take_evals();
+        assert!((1..EACH).contains(&evals), "{rules:?}: {evals}");
+    }
 }
 
 #[tokio::test]

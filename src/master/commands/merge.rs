@@ -5,9 +5,12 @@
 //! in a script runs once per batch, and a line `finish()` moves to the end of the batch. In a script
 //! with comments, `compact.rs` says what becomes that empty line.
 //!
-//! Invariant: an error in one call does not stop the others. So if the batch fails as a whole, as it
-//! does when an ACL forbids any one of its keys, no call has run. A server that rejects the writes
-//! of `finish()` rejects the first one.
+//! Invariants:
+//! 1. An error in one call does not stop the others. So if the batch fails as a whole, as it does
+//!    when an ACL forbids any one of its keys, no call has run. A server that rejects the writes of
+//!    `finish()` rejects the first one.
+//! 2. A call runs on the server where it would have run alone. A sharding proxy sends a whole
+//!    script to the shard of its first key, so there the calls of a batch must share that key.
 
 use crate::master::Script;
 use redis::{Arg, Cmd, RedisWrite};
@@ -28,7 +31,14 @@ fn words(cmd: &Cmd) -> impl Iterator<Item = &[u8]> {
 /// Merges consecutive calls of one script, and returns each command with its number of calls.
 ///
 /// Every call has a copy of the script, so each is dropped as soon as it is merged.
-pub(crate) fn merge(commands: impl Iterator<Item = Cmd>) -> impl Iterator<Item = (Cmd, usize)> {
+pub(crate) fn merge(
+    commands: impl Iterator<Item = Cmd>,
+    may_be_proxy: bool,
+) -> impl Iterator<Item = (Cmd, usize)> {
+    let can_merge = move |previous: &Cmd, next: &Cmd| {
+        is_same_script(previous, next) && (!may_be_proxy || first_key(previous) == first_key(next))
+    };
+
     let mut commands = commands.peekable();
     std::iter::from_fn(move || {
         let mut last = commands.next()?;
@@ -36,15 +46,14 @@ pub(crate) fn merge(commands: impl Iterator<Item = Cmd>) -> impl Iterator<Item =
             return Some((last, 1));
         }
 
-        // The words of a call are EVAL, the script, the number of keys, and then its first key. For
-        // readers that is the list, so each change of it counts as another list.
+        // A reader's first key is its list, so each change of that key counts as another list.
         let mut batch = Batch::new(&last);
         let mut lists = 1;
         let has_readers = words(&last).nth(1) == Some(Script::Readers.text().as_bytes());
         while lists < MAX_READER_LISTS
             && let Some(next) = commands.next_if(|next| can_merge(&last, next))
         {
-            lists += usize::from(has_readers && words(&last).nth(3) != words(&next).nth(3));
+            lists += usize::from(has_readers && first_key(&last) != first_key(&next));
             batch.push(&next);
             last = next;
         }
@@ -52,8 +61,13 @@ pub(crate) fn merge(commands: impl Iterator<Item = Cmd>) -> impl Iterator<Item =
     })
 }
 
-/// Whether `next` can run in one batch with the command before it.
-fn can_merge(previous: &Cmd, next: &Cmd) -> bool {
+/// The words of a call are EVAL, the script, the number of keys, and then its first key.
+fn first_key(call: &Cmd) -> Option<&[u8]> {
+    words(call).nth(3)
+}
+
+/// Whether both commands call one script, with as many keys and arguments.
+fn is_same_script(previous: &Cmd, next: &Cmd) -> bool {
     words(next).next() == Some(b"EVAL")
         && previous.args_iter().len() == next.args_iter().len()
         && words(previous).take(3).eq(words(next).take(3))
@@ -109,4 +123,32 @@ pub(crate) fn wrap(script: &str) -> String {
     let finish = if body.contains(FINISH) { FINISH } else { "" };
     let wrapper = WRAPPER.replace("FINISH", finish).replace("SETUP", setup);
     wrapper.replace("BODY", &body.replace(FINISH, "\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::master::{Keys, Listed, Primitive};
+    use crate::quorum::Token;
+
+    /// A waiting writer has the lock and the script of a reader, but its list has another key.
+    #[test]
+    fn behind_a_proxy_only_calls_with_the_same_first_key_are_merged() {
+        let token = Token::from_text("token");
+        let calls = [
+            (Listed::Reader, "a"),
+            (Listed::Reader, "a"),
+            (Listed::WaitingWriter, "a"),
+            (Listed::Reader, "b"),
+        ];
+        let commands = calls
+            .map(|(list, name)| list.recreate(&Keys::One(name.as_bytes().into()), &token, 1_000));
+        let batch_sizes = |may_be_proxy| {
+            let batches = merge(commands.iter().cloned(), may_be_proxy);
+            Vec::from_iter(batches.map(|(_, calls)| calls))
+        };
+
+        assert_eq!(batch_sizes(false), [4]);
+        assert_eq!(batch_sizes(true), [2, 1, 1]);
+    }
 }

@@ -10,6 +10,7 @@ mod reconnect;
 
 pub(crate) use confirm::{Confirmation, Survey};
 
+use super::keys::hash_tag;
 use super::{Fault, FaultKind, note_of};
 use crate::config::Topology;
 use crate::config::group::{GroupConfig, Node};
@@ -95,26 +96,5 @@ impl Group {
             }
         }
         Ok(result)
-    }
-}
-
-/// The part of a key that decides its slot: from its first `{` to the next `}`, unless that is empty.
-fn hash_tag(prefix: &[u8]) -> Option<&[u8]> {
-    let tag = &prefix[prefix.iter().position(|byte| *byte == b'{')?..];
-    let end = tag.iter().position(|byte| *byte == b'}')?;
-    (end > 1).then_some(&tag[..=end])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_first_braces_are_a_hash_tag() {
-        assert_eq!(hash_tag(b"a}{b}{c}:"), Some(&b"{b}"[..]));
-        assert_eq!(hash_tag(b"{{b}}"), Some(&b"{{b}"[..]));
-        for untagged in ["", "locks:", "{}{b}", "{locks"] {
-            assert_eq!(hash_tag(untagged.as_bytes()), None, "{untagged}");
-        }
     }
 }

@@ -138,7 +138,10 @@ fn random_batch(draw: &mut Draw) -> Cmd {
             _ => delete(DeleteCommand::Script, &key, &token, NotifyMode::Publish).remove(0),
         }
     };
-    merge([(); 3].map(call).into_iter()).next().unwrap().0
+    merge([(); 3].map(call).into_iter(), false)
+        .next()
+        .unwrap()
+        .0
 }
 
 fn words(cmd: &Cmd) -> Vec<Vec<u8>> {
@@ -345,7 +348,7 @@ fn readers_behave_as_on_a_real_server() {
             }
         }
         let mut commands = redis::pipe();
-        for (cmd, _) in merge(calls.into_iter()) {
+        for (cmd, _) in merge(calls.into_iter(), false) {
             commands.add_command(cmd);
         }
         commands.get("a").pttl("a").get("a#writers");

@@ -25,6 +25,8 @@ pub(crate) struct Identity {
     pub(crate) replica_of: Option<String>,
     /// Product and version, as `redis 7.0.15`.
     pub(crate) version: Option<String>,
+    /// Whether `INFO` left open that this is a proxy and not the server itself.
+    pub(crate) may_be_proxy: bool,
     too_old: bool,
 }
 
@@ -186,11 +188,25 @@ async fn identify(
     connection: &mut MultiplexedConnection,
 ) -> Result<Identity, Fault> {
     let server = info_section(connection, b"server").await?;
-    check_mode(endpoint, group, connection, &server).await?;
+    check_mode(
+        endpoint,
+        group,
+        connection,
+        server.as_deref().unwrap_or_default(),
+    )
+    .await?;
     let replication = info_section(connection, b"replication").await?;
+
+    // Predixy answers INFO itself, and Envoy leaves out the role. Neither has an ACL to forbid it.
+    let is_forbidden = server.is_none() || replication.is_none();
+    let server = server.unwrap_or_default();
+    let replication = replication.unwrap_or_default();
+    let describes_a_server =
+        field_text(&server, "run_id").is_some() && field_text(&replication, "role").is_some();
 
     let mut identity = Identity {
         run_id: field(&server, "run_id"),
+        may_be_proxy: !describes_a_server && !is_forbidden,
         ..Identity::default()
     };
     if field(&replication, "role").as_deref() == Some("slave") {
@@ -208,22 +224,21 @@ async fn identify(
     Ok(identity)
 }
 
-/// A section of `INFO`; empty where the server forbids or does not know the command.
+/// A section of `INFO`; `None` if the ACL forbids it, and empty if the command is unknown.
 async fn info_section(
     connection: &mut MultiplexedConnection,
     name: &[u8],
-) -> Result<String, Fault> {
+) -> Result<Option<String>, Fault> {
     match send(connection, &[b"INFO", name]).await {
-        Ok(Value::BulkString(bytes)) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-        Ok(Value::VerbatimString { text, .. } | Value::SimpleString(text)) => Ok(text),
+        Ok(Value::BulkString(bytes)) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Ok(Value::VerbatimString { text, .. } | Value::SimpleString(text)) => Ok(Some(text)),
         Ok(_) => Err(Fault::with_detail(
             FaultKind::Protocol,
             "invalid reply to INFO",
         )),
         // Forbidden or unknown: a managed service may hide it, and the lock works without.
-        Err(fault) if matches!(fault.kind(), FaultKind::NoPermission | FaultKind::Server) => {
-            Ok(String::new())
-        }
+        Err(fault) if fault.kind() == FaultKind::NoPermission => Ok(None),
+        Err(fault) if fault.kind() == FaultKind::Server => Ok(Some(String::new())),
         // Loading or busy: retry later, since it could not vote yet anyway.
         Err(fault) => Err(fault),
     }
