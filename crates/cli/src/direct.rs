@@ -226,6 +226,23 @@ impl Connection {
         Ok(answers.into_iter().map(of_one).collect())
     }
 
+    /// Runs `command KEY args` for each key, in one pipeline.
+    pub(crate) async fn query_each(
+        &mut self,
+        keys: &[Vec<u8>],
+        command: &[u8],
+        args: &[&[u8]],
+    ) -> QueryResult<Vec<QueryResult<Value>>> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let commands: Vec<_> = keys
+            .iter()
+            .map(|key| [&[command, key], args].concat())
+            .collect();
+        self.pipeline(&commands).await
+    }
+
     /// Scans for string keys that match `pattern`, stopping after about `at_most` matches or a
     /// fixed number of calls. Returns the keys, unordered, and how the scan ended.
     pub(crate) async fn scan(
@@ -286,14 +303,7 @@ impl Connection {
         args: &[&[u8]],
         unwanted: fn(&Value) -> bool,
     ) -> QueryResult<Vec<Vec<u8>>> {
-        if keys.is_empty() {
-            return Ok(keys);
-        }
-        let commands: Vec<_> = keys
-            .iter()
-            .map(|key| [&[command, key], args].concat())
-            .collect();
-        let replies = self.pipeline(&commands).await?;
+        let replies = self.query_each(&keys, command, args).await?;
         let kept = keys
             .into_iter()
             .zip(replies)

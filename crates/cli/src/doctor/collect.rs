@@ -16,7 +16,7 @@ use super::readings::{
     replicas_for_majority,
 };
 use super::scratch::Scratch;
-use super::{client, peers, permissions};
+use super::{client, peers, permissions, shards};
 use crate::clock::{self, Instant};
 use crate::direct::{
     self, Connection, Entry, KeyFilter, QueryError, QueryResult, ScanEnd, bytes, escape_glob,
@@ -98,6 +98,12 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
                 reply_timeout.max(settings.connect_timeout()),
             )
             .await;
+        }
+
+        // This comes last, since a proxy may close the connection at a script with several keys.
+        // Where scratch keys are refused, it would only fill the ACL's log.
+        if server.failed_write.is_none() {
+            server.spread_keys = shards::find_spread_keys(conn, &scratch).await;
         }
     })
     .await;
@@ -253,6 +259,7 @@ async fn examine(
         unexpiring: unexpiring(conn, prefix).await,
         watched: watched(conn, info.as_ref().ok()).await,
         shares_keys_with: Vec::new(),
+        spread_keys: None,
         info,
     };
     Ok((connection, server))
@@ -415,14 +422,14 @@ async fn unexpiring(conn: &mut Connection, prefix: &[u8]) -> QueryResult<Unexpir
     let all = end == ScanEnd::Complete;
     let scanned = keys.len();
     keys.retain(|key| !key.starts_with(quorum::RESERVED_PREFIX));
-    let expiries = query_each(conn, &keys, &[b"PTTL"], &[]).await?;
+    let expiries = conn.query_each(&keys, b"PTTL", &[]).await?;
     let lasting = keys
         .into_iter()
         .zip(expiries)
         .filter(|(_, expiry)| *expiry == Ok(Value::Int(-1)));
     let keys: Vec<Vec<u8>> = lasting.map(|(key, _)| key).collect();
     // Read only enough to recognise a token: the value may be large or private.
-    let value_starts = query_each(conn, &keys, &[b"GETRANGE"], &[b"0", b"40"]).await?;
+    let value_starts = conn.query_each(&keys, b"GETRANGE", &[b"0", b"40"]).await?;
     let mut found = Vec::new();
     for (key, value_start) in keys.into_iter().zip(value_starts) {
         if bytes(&value_start?).is_some_and(is_token) {
@@ -435,34 +442,6 @@ async fn unexpiring(conn: &mut Connection, prefix: &[u8]) -> QueryResult<Unexpir
         scanned,
         all,
     })
-}
-
-/// Runs the command `before KEY after` for each key, in one pipeline.
-async fn query_each(
-    conn: &mut Connection,
-    keys: &[Vec<u8>],
-    before: &[&[u8]],
-    after: &[&[u8]],
-) -> QueryResult<Vec<QueryResult<Value>>> {
-    if keys.is_empty() {
-        return Ok(Vec::new());
-    }
-    let command = |key: &Vec<u8>| -> Vec<Vec<u8>> { words(before, key, after) };
-    let commands: Vec<Vec<Vec<u8>>> = keys.iter().map(command).collect();
-    let commands: Vec<Vec<&[u8]>> = commands
-        .iter()
-        .map(|words| words.iter().map(Vec::as_slice).collect())
-        .collect();
-    conn.pipeline(&commands).await
-}
-
-fn words(before: &[&[u8]], key: &[u8], after: &[&[u8]]) -> Vec<Vec<u8>> {
-    let words = before
-        .iter()
-        .copied()
-        .chain([key])
-        .chain(after.iter().copied());
-    words.map(<[u8]>::to_vec).collect()
 }
 
 /// A random number in hexadecimal, as Redlock clients write: 20 bytes, or a UUID with or without its dashes.

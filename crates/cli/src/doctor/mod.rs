@@ -13,6 +13,7 @@ mod peers;
 mod permissions;
 mod readings;
 mod scratch;
+mod shards;
 mod show;
 
 use std::os::unix::ffi::OsStrExt;

@@ -214,6 +214,17 @@ pub(super) struct Server {
     pub(super) watched: QueryResult<bool>,
     /// Indices of other entries whose scratch keys are visible here.
     pub(super) shares_keys_with: Vec<usize>,
+    /// Evidence that the address leads to several shards.
+    pub(super) spread_keys: Option<SpreadKeys>,
+}
+
+/// Scratch keys that were read in one script, and then one by one.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SpreadKeys {
+    /// How many were found one by one.
+    pub(super) existing: usize,
+    /// How many of those the script did not find.
+    pub(super) missed: usize,
 }
 
 /// The AOF fsync settings.

@@ -1,4 +1,4 @@
-//! Short-lived scratch keys with random names, one per master.
+//! Short-lived scratch keys with random names.
 
 use std::time::Duration;
 
@@ -26,6 +26,11 @@ impl Scratch {
 
     pub(super) fn key(&self, index: usize) -> Vec<u8> {
         [&*self.name, index.to_string().as_bytes()].concat()
+    }
+
+    /// A further key. It differs from the others in many bytes, so that a weak hash spreads it too.
+    pub(super) fn random_key(&self) -> Vec<u8> {
+        [&*self.name, Uuid::new_v4().simple().to_string().as_bytes()].concat()
     }
 
     /// Writes this master's key and returns whether that succeeded.

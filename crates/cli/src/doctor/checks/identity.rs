@@ -1,4 +1,4 @@
-//! Checks reachability, duplicate entries, server roles and versions.
+//! Checks reachability, duplicate entries, shards, server roles and versions.
 
 use quorumlock::__private::Reason;
 use quorumlock::FaultKind;
@@ -7,7 +7,7 @@ use quorumlock::config::Topology;
 use crate::doctor::findings::{
     Finding, group_equal, list, named, on, undetermined, unknown, unreported,
 };
-use crate::doctor::readings::{Deployment, Info, Location, Master};
+use crate::doctor::readings::{Deployment, Info, Location, Master, Server, SpreadKeys};
 
 pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
     let (all, quorum) = (deployment.masters.len(), deployment.quorum());
@@ -324,6 +324,22 @@ pub(super) fn watched(deployment: &Deployment) -> Vec<Finding> {
         ));
     }
     findings
+}
+
+/// Reports each master that stores keys on several shards, where a script sees only one of them.
+pub(super) fn shards(deployment: &Deployment) -> Vec<Finding> {
+    let finding = |(index, server): (usize, &Server)| {
+        let SpreadKeys { existing, missed } = server.spread_keys?;
+        let what = format!(
+            "Keys are spread over several shards {}: a script missed {missed} of {existing} keys.",
+            on(deployment, &[index])
+        );
+        Some(Finding::danger("shards", &[index], what).with_advice(
+            "A proxy runs a whole script on the shard of its first key. A set of names can then have two holders, and with clients of 0.1.10 or earlier, so can a single lock.",
+            "Enable hash tags in the proxy, and give every client the same prefix with one: --prefix '{locks}:'. That renames every lock, so stop the old clients first.",
+        ))
+    };
+    deployment.reached().filter_map(finding).collect()
 }
 
 /// Minimum Redis version. Every Valkey version is supported.

@@ -31,8 +31,9 @@ const OF_ALL: [Check; 6] = [
 ];
 
 /// Checks that skip replicas, Sentinels and stray cluster nodes.
-const OF_MASTERS: [Check; 24] = [
+const OF_MASTERS: [Check; 25] = [
     identity::watched,
+    identity::shards,
     network::count,
     network::hosts,
     network::database,

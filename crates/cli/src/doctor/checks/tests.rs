@@ -73,6 +73,7 @@ fn master(index: usize) -> Master {
         }),
         watched: Ok(false),
         shares_keys_with: Vec::new(),
+        spread_keys: None,
     };
     let host = format!("10.0.0.{}", index + 1);
     Master {
