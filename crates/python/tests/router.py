@@ -1,6 +1,7 @@
 """A Redis proxy that routes each command by its first key, as Predixy and Envoy do."""
 
 import contextlib
+import re
 import socket
 import socketserver
 import threading
@@ -24,7 +25,11 @@ def read(stream):
 
 
 class Router(socketserver.ThreadingTCPServer):
-    """`info` is "own" (Predixy), "server" (Envoy: that section of the first shard) or "error"."""
+    """`info` says how it answers INFO.
+
+    That is "own" (Predixy), "server" (Envoy: that section of the first shard), "error", or "all"
+    (as the first shard does).
+    """
 
     daemon_threads = True
     request_queue_size = 128
@@ -40,7 +45,8 @@ class Router(socketserver.ThreadingTCPServer):
         self.server_close()
 
     def shard_of(self, key):
-        return zlib.crc32(key) % len(self.shards)
+        tag = re.match(rb"[^{]*\{([^}]+)\}", key)
+        return zlib.crc32(tag[1] if tag else key) % len(self.shards)
 
 
 class Session(socketserver.StreamRequestHandler):
@@ -59,7 +65,7 @@ class Session(socketserver.StreamRequestHandler):
         command, info = words[0].upper(), self.server.info
         if command in (b"HELLO", b"SUBSCRIBE") or (command, info) == (b"INFO", "error"):
             return b"-ERR unknown command '%s'\r\n" % command
-        if command == b"INFO" and (info == "own" or words[1:] != [b"server"]):
+        if command == b"INFO" and info != "all" and (info == "own" or words[1:] != [b"server"]):
             text = OWN_INFO if info == "own" else b""
             return b"$%d\r\n%s\r\n" % (len(text), text)
         if command == b"SCRIPT":
