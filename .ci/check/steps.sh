@@ -202,7 +202,12 @@ step_public_api() { tests/compatibility/release api; }
 step_soak() { cargo run --release -- study soak --for 20m --seed "$(date +%j)"; }
 step_planted_mutations() { cargo_test "${all[@]}" --test repository -- --ignored; }
 step_image() { containers --compile; }
-step_verified_packages() { package; }
+step_verified_packages() {
+  local version
+  version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+  package
+  tests/repository/guide_builds.py "${CARGO_TARGET_DIR:-target}/package/quorumlock-$version"
+}
 step_python_installs() { crates/python/dev installs; }
 step_python_benchmark() { crates/python/dev bench --check; }
 
