@@ -31,8 +31,8 @@ pub(crate) struct Claim {
     /// Set when the lock is handed to another process, which could release it before our last SET
     /// arrives. `close` therefore waits for those SETs.
     pub(in crate::engine) detached: AtomicBool,
-    /// The holder record without its token, once a labelled lock is granted, a master has shown that
-    /// of an adopted one, or another lock has outlasted its TTL.
+    /// The holder record without its token. A labelled lock has it from its grant, an adopted one
+    /// once a master has shown it, and an unlabelled one once it has outlasted its TTL.
     pub(in crate::engine) record: OnceLock<Box<str>>,
     /// Set if the record is a [late one](super::late_records).
     pub(in crate::engine) is_record_late: AtomicBool,

@@ -134,7 +134,8 @@ impl LockState {
         let Some(age) = self.trace.age_past_ttl(now) else {
             return;
         };
-        // Observers still recognize an adopted leader whose record is lost, but not under a new one.
+        // An adopted lock may be a leader's. Observers still recognize that leader if its record is
+        // lost. A new record would lack the leader's term, so they no longer would.
         let may_lead = claim.adopted.load(Ordering::Relaxed) && !self.fences.is_empty();
         if claim.record.get().is_some() || !claim.kind.owns_keys() || may_lead {
             return;

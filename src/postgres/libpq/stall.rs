@@ -30,7 +30,8 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// A server that has paused or is overloaded answers both connections at about the same time. The
 /// first negotiation gets at least this long to complete, which saves a third connection.
 const CATCH_UP: Duration = Duration::from_millis(100);
-/// How often a test excuses its time. Any wait that gets so far is longer.
+/// How often a running test of the path postpones the deadlines of the callers that wait for its login.
+/// A wait that has lasted until such a test is longer than this, so it cannot end between two steps.
 const EXCUSE_EVERY: Duration = Duration::from_millis(50);
 
 /// Negotiates on `opened` or on a second connection. Fails as `Stalled` or `Broken` only with a verdict.
