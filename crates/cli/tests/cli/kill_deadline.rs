@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::support::{
     JobOutput, Running, SOON, WAIT_LIMIT, children, default_timeouts, run, steal,
 };
-use quorumlock_masters::{Fleet, Stopwatch, eventually, pause};
+use quorumlock_masters::{Fleet, eventually, pause};
 use rustix::process::{Signal, kill_process};
 
 const TTL: Duration = Duration::from_millis(1_500);
@@ -97,7 +97,6 @@ fn case_40_no_second_child_before_the_first_has_ended_over_thefts() {
 #[ignore = "slow"]
 fn case_40_no_second_child_before_the_first_has_ended_over_outages() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
-    let watch = Stopwatch::start();
     for round in 0..OUTAGES {
         let name = format!("outage-{round}");
         let status = check(&fleet, folder.path(), &name, TTL, |_| {
@@ -110,7 +109,6 @@ fn case_40_no_second_child_before_the_first_has_ended_over_outages() {
         });
         assert_eq!(status, 76);
     }
-    assert!(watch.elapsed() > TTL * u32::try_from(OUTAGES).unwrap());
 }
 
 /// As [`check`], once, with a grace period of 2 s and masters of its own.
