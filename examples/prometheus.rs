@@ -25,6 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .set_buckets_for_metric(seconds, &SECONDS)?
         .set_buckets_for_metric(ratios, &RATIOS)?
         .install_recorder()?;
+    tokio::spawn(keep_up(metrics.clone()));
     let listener = TcpListener::bind("127.0.0.1:0").await?;
 
     let masters = std::env::var("QUORUMLOCK_MASTERS").map_err(|_| "set QUORUMLOCK_MASTERS")?;
@@ -42,6 +43,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (scrape, _) = listener.accept().await?;
     serve(scrape, &metrics).await?;
     Ok(())
+}
+
+/// The recorder keeps every sample of a histogram until a scrape or an upkeep. Without this task, its
+/// memory would grow with each lock while nobody scrapes it.
+async fn keep_up(metrics: PrometheusHandle) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        metrics.run_upkeep();
+    }
 }
 
 /// Answers one scrape; a service has a web framework for this.
