@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 from ._arguments import wrong_type
 from ._held import Held
+from ._misplaced import warn_if_misplaced
 from ._streaming import RECIPES, warn_if_streamed
 
 if TYPE_CHECKING:
@@ -62,6 +63,7 @@ def decorate(function: Callable[P, T], lock_for: Callable[..., "Lock"]) -> Calla
     for layer in (function, inspect.unwrap(function)):
         if inspect.isgeneratorfunction(layer) or inspect.isasyncgenfunction(layer):
             raise TypeError(_GENERATOR)
+    warn_if_misplaced(function)
 
     async def call_async(*args: P.args, **kwargs: P.kwargs) -> Any:
         return await _call_async(lock_for(*args, **kwargs), function, args, kwargs)

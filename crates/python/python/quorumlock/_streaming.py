@@ -3,13 +3,11 @@
 The frameworks are recognized by the names of their classes, so none is imported.
 """
 
-import functools
-import inspect
 import sys
 from types import GeneratorType
 from typing import Any
 
-from ._monitor import log
+from ._warn_once import warn_once
 
 RECIPES = 'see "Streamed responses" in docs/frameworks.md'
 
@@ -20,23 +18,14 @@ _ALWAYS_STREAMED = {
 }
 _FLASK_RESPONSE = ("werkzeug.wrappers.response", "Response")
 
-# The name and code of each function so far. A view may be decorated anew for every request.
-_warned: set[tuple[str, object]] = set()
-
 
 def warn_if_streamed(function: object, result: object) -> None:
     """Warns once for each function. It is no error, since the body may be finished data."""
-    if not _is_streamed(result):
-        return
-
-    name, code = _identify(function)
-    if (name, code) not in _warned:
-        _warned.add((name, code))
-        log.warning(
+    if _is_streamed(result):
+        warn_once(
+            function,
             "%s returned a streaming response, so its lock ends before the body is sent;"
-            " if the body needs the lock, %s",
-            name,
-            RECIPES,
+            f" if the body needs the lock, {RECIPES}",
         )
 
 
@@ -66,17 +55,3 @@ def _is_flask_generator(result: tuple[object, ...]) -> bool:
     in_request = getattr(sys.modules.get("flask"), "has_request_context", None)
     is_like_response = type(last) is dict or (type(last) is int and last == 200)
     return bool(is_like_response and in_request and in_request())
-
-
-def _identify(function: Any) -> tuple[str, object]:
-    """Returns the name and the code of what the application wrote, beneath any wrappers."""
-    function = inspect.unwrap(function)
-    while isinstance(function, functools.partial):
-        function = inspect.unwrap(function.func)
-
-    # Django's class-based views all share one function.
-    named = getattr(function, "view_class", function)
-    if not hasattr(named, "__qualname__"):
-        named = type(named)
-    name = f"{getattr(named, '__module__', None)}.{named.__qualname__}"
-    return name, getattr(function, "__code__", None)
