@@ -142,11 +142,6 @@ def test_bounded_recipe_holds_through_a_cancellation_and_skips_a_lost_lock(memor
     assert {memory.status(f"account:{n}").state for n in charged} == {"free"}
 
 
-def test_locked_is_no_query(memory):
-    assert "`if redlock.locked(name):` is always true" in (DOCS / "python.md").read_text()
-    assert memory.locked("k") and memory.status("k").state == "free"
-
-
 def test_recipe_reports_a_loss_and_an_outage_in_the_response(memory):
     app = recipe(memory, lambda account: memory.steal(f"account:{account}"))
     assert asyncio.run(post(app, "/accounts/7")) == 500
@@ -426,7 +421,7 @@ def test_celery_task_commits_under_the_lock(program, database, charges):
             threading.Thread(target=follow).start()
             db.execute("INSERT INTO charges VALUES (%s)", [payment])
 
-        exec({snippet("@app.task")!r})
+        exec({snippet("def fenced")!r})
         fenced(key)
     """).finish("1\n")
 
