@@ -130,6 +130,15 @@ def test_task_is_found_beneath_another_decorator_and_can_still_be_called(memory,
     assert "beneath" in warning
 
 
+def test_celerys_workflow_is_no_task(memory, warned_of):
+    @celery.shared_task
+    def step():
+        pass
+
+    memory.lock("k")(step.s() | step.s())
+    assert not warned_of("without its lock")
+
+
 def test_decorator_above_a_route_locks_nothing(memory, state):
     app, seen = FastAPI(), []
 

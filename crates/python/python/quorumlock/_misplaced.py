@@ -9,12 +9,13 @@ from collections.abc import Callable
 
 from ._warn_once import warn_once
 
-# For each task queue, the attribute in which its tasks keep the application's function.
+# For the module of each queue's tasks, the attribute that has the application's function.
 _FUNCTION_ATTRIBUTES = {
-    "celery": "run",
-    "dramatiq": "fn",
-    "huey": "func",
-    "taskiq": "original_func",
+    "celery.app.task": "run",
+    "celery.local": "run",  # The proxy for a task that is not bound to its app yet.
+    "dramatiq.actor": "fn",
+    "huey.api": "func",
+    "taskiq.decor": "original_func",
 }
 
 
@@ -31,15 +32,14 @@ def warn_if_misplaced(decorated: Callable[..., object]) -> None:
     elif inspect.isclass(decorated):
         warn_once(
             decorated,
-            "%s is a class, so the lock covers only its constructor, and its name now refers to a"
-            " function; decorate its methods instead",
+            "%s is a class, so the lock covers only its constructor, and the decorator returns a"
+            " function in its place; decorate its methods instead",
         )
 
 
 def _task_function(candidate: object) -> object | None:
     """Returns the function that a worker calls, or `None` if this is no task."""
     for kind in type(candidate).__mro__:
-        package = str(getattr(kind, "__module__", None)).partition(".")[0]
-        if attribute := _FUNCTION_ATTRIBUTES.get(package):
+        if attribute := _FUNCTION_ATTRIBUTES.get(str(getattr(kind, "__module__", None))):
             return getattr(candidate, attribute, None)
     return None
