@@ -30,7 +30,8 @@ const SPREAD_GRACE: Duration = Duration::from_secs(1);
 /// It names neither the set nor the master, so that a handle gives it only once.
 const SET_BEHIND_PROXY: &str = "several names without a common hash tag are locked together on a \
     master that may be a proxy; if that has several shards, another client can lock one of them \
-    too. Give all clients a prefix such as '{locks}:', and enable hash tags in the proxy";
+    too. The cure is a prefix such as '{locks}:' for all clients, with hash tags enabled in the \
+    proxy; see 'A proxy spreads the keys over shards' in docs/operating.md";
 
 /// The state of some keys' counters across the masters.
 #[derive(Clone, Copy, Debug)]

@@ -236,6 +236,27 @@ async fn a_server_gets_merged_scripts_even_if_its_acl_forbids_info() {
 }
 
 #[tokio::test]
+async fn sets_get_one_warning_only_where_info_leaves_room_for_a_proxy() {
+    let renamed = Server::builder().args(["--rename-command", "INFO", ""]);
+    for (server, rules, expected) in [
+        (Server::start(), &["allkeys"][..], 0),
+        (Server::start(), &["allkeys", "-info"], 0),
+        (renamed.start().unwrap(), &["allkeys"], 1),
+    ] {
+        let fixture = Fixture::on(server, rules).await;
+        let warnings_for = async |names: [&str; 2]| {
+            fixture.redlock.lock_all(names).try_acquire().await.unwrap();
+            let notices = fixture.redlock.take_notices();
+            notices.iter().filter(|it| it.contains("proxy")).count()
+        };
+
+        assert_eq!(warnings_for(["{x}:a", "{x}:b"]).await, 0);
+        assert_eq!(warnings_for(["a", "b"]).await, expected, "{rules:?}");
+        assert_eq!(warnings_for(["c", "d"]).await, 0);
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs redis-6"]
 async fn conformance_of_redis_6() {
     conforms(Flavour::redis_6()).await;
