@@ -191,6 +191,7 @@ mod tests {
     use super::Certainty::{Certain, IfNew, Unknown};
     use super::Conclusion::{Free, Held, NotALock, Shared, Split, Vacant};
     use super::*;
+    use crate::quorum::{Drift, Marker, ServerFacts};
 
     /// A letter is a token, and digits are readers. `!` marks a quarantine, and `+` a young master.
     fn master(word: &str) -> (Content<char>, Certainty) {
@@ -233,6 +234,42 @@ mod tests {
         ] {
             let found = conclude(&Vec::from_iter(masters.split(' ').map(master)));
             assert_eq!(found, (conclusion, certainty), "{masters}");
+        }
+    }
+
+    /// A master that was emptied ten seconds ago, and then marked with this maximum TTL.
+    fn emptied(max_ttl: u64) -> Observation {
+        let server = ServerFacts {
+            run_id: "now".parse().unwrap(),
+            time: ServerTime::from_millis(1_000_000_000),
+            uptime: Duration::from_secs(10),
+            promoted: false,
+        };
+        let marker = Marker {
+            state: MarkerState::Member,
+            run_id: server.run_id,
+            since: server.time.minus(server.uptime),
+            longest_ttl: Duration::from_secs(max_ttl),
+        };
+        Observation::new(server, Some(marker))
+    }
+
+    /// A misconfigured client may have written the short one, while a lock is valid for a minute.
+    #[test]
+    fn a_short_max_ttl_ends_a_quarantine_only_if_all_masters_show_it() {
+        let config = AdmissionConfig {
+            masters: 3,
+            longest_ttl: Duration::from_secs(60),
+            drift: Drift::default(),
+            policy: RestartPolicy::Usual,
+        };
+        for (others, expected) in [
+            (vec![emptied(1)], Unknown),
+            (vec![emptied(1), emptied(60)], Unknown),
+            (vec![emptied(1), emptied(1)], Certain),
+        ] {
+            let found = Certainty::of_marker(emptied(1), &others, true, Duration::ZERO, config);
+            assert_eq!(found, expected, "{others:?}");
         }
     }
 }

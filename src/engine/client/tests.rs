@@ -1,5 +1,7 @@
 //! Steps the client by hand, without sockets or a runtime.
 
+mod races;
+
 use super::*;
 use crate::answer::Answer;
 use crate::config::group::GroupConfig;
@@ -93,14 +95,9 @@ impl Fixture {
         self.client.advance(self.now);
     }
 
-    fn acquire_by(
-        &mut self,
-        name: &str,
-        deadline: Option<Moment>,
-    ) -> (Arc<Claim>, Receiver<AttemptResult>) {
+    fn request(&self, name: &str, deadline: Option<Moment>) -> AcquireRequest {
         let keys = Keys::One(Key::from(name.as_bytes()));
-        let token = crate::sys::random::token();
-        let request = AcquireRequest {
+        AcquireRequest {
             purpose: crate::telemetry::Purpose::Lock,
             resources: keys.clone(),
             keys,
@@ -115,8 +112,16 @@ impl Fixture {
             deadline,
             fanout: Fanout::All,
             skips_slow: false,
-        };
-        let claim = Claim::of(&request, token);
+        }
+    }
+
+    fn acquire_by(
+        &mut self,
+        name: &str,
+        deadline: Option<Moment>,
+    ) -> (Arc<Claim>, Receiver<AttemptResult>) {
+        let request = self.request(name, deadline);
+        let claim = Claim::of(&request, crate::sys::random::token());
         let (caller, result) = oneshot::channel();
         let acquire = Acquire {
             request,

@@ -160,6 +160,12 @@ mod tests {
         check(&[LOST_0, LOST_9], MayRepeat(some(9)));
     }
 
+    /// Otherwise fenced locks would stop while a dead master is being replaced.
+    #[test]
+    fn with_four_masters_two_intact_ones_are_enough() {
+        check(&[LOST_0, INTACT_5, INTACT_7, None], Raise(some(7)));
+    }
+
     /// For every quorum that stored a token and every minority that lost it, `Raise` covers the
     /// token.
     #[test]

@@ -1,0 +1,164 @@
+//! Races that the search has found, and whose events a test now puts in order itself.
+//!
+//! Each step either waits for the one before it, or leaves it many round trips. So no seed matters.
+
+use super::failovers::{PROMOTED, contended};
+use super::group::NODES;
+use super::plan::{Client, Data, FOREVER, Fault, Job::*, Kind::*, Link, Plan, TIMEOUT, TTL};
+use super::regressions::{client, cut, plan};
+use super::time::{sleep, sleep_until, span};
+use super::world::{self, Report, World};
+use crate::config::Topology;
+use crate::lock::{Released, Restarts};
+use crate::master::Front;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// A client that starts no task, so that a test can act in its name.
+pub(super) fn idle() -> Client {
+    Client {
+        tasks: 0,
+        ..client(Exclusive, 20, 200)
+    }
+}
+
+/// Runs the plan until `events` have ended, and requires that they do.
+pub(super) fn run_with(plan: &Plan, events: impl AsyncFnOnce(&World<'_>)) -> Report {
+    let mut has_ended = false;
+    let report = world::run_beside(plan, false, async |world| {
+        events(world).await;
+        has_ended = true;
+    });
+
+    assert!(has_ended, "the test still waits for an event");
+    report
+}
+
+fn passes_with(plan: &Plan, events: impl AsyncFnOnce(&World<'_>)) {
+    let violations = run_with(plan, events).violations;
+    assert!(violations.is_empty(), "{violations:?}");
+}
+
+/// Its marker could undo a change of the maximum TTL, which the operator makes once it is gone.
+#[test]
+fn a_dropped_handle_deletes_its_keys_but_writes_no_marker() {
+    // The delete for master 1 stays pending, and keeps the engine running.
+    let faults = vec![
+        Fault(Restart(0, Data::Kept), 1_000, 1_200),
+        cut(Some(0), 1, 1_000, FOREVER),
+    ];
+
+    passes_with(&plan(vec![idle()], faults), async |world| {
+        let redlock = world.connect(0, &world.current_settings()).await;
+        sleep_until(900).await;
+        let guard = redlock.lock("a").ttl(span(TTL)).acquire().await.unwrap();
+
+        sleep_until(1_100).await;
+        assert!(world.server_of(0).snapshot().has(b"a"));
+        drop((guard, redlock));
+
+        // The key has not expired yet, so the engine has reconnected.
+        sleep_until(2_500).await;
+        assert_eq!(world.server_of(0).string(b"a"), None);
+        assert_eq!(world.marker(0), None);
+    });
+}
+
+#[test]
+fn a_release_by_token_deletes_a_set_that_arrives_later_on_a_replaced_socket() {
+    let delay = Fault(Delay(Link(Some(0), Some(1)), 1_000), 1_000, 1_050);
+
+    passes_with(&plan(vec![idle()], vec![delay]), async |world| {
+        let redlock = world.connect(0, &world.current_settings()).await;
+        sleep_until(1_000).await;
+        let guard = redlock.lock("a").ttl(span(TTL)).acquire().await.unwrap();
+
+        // By now a new socket has replaced the one on which the SET is delayed.
+        sleep_until(1_600).await;
+        let parts = guard.into_parts();
+        let released = redlock.release("a", parts.token()).await;
+        assert_eq!(released.unwrap(), Released::WasOurs);
+
+        let has_key = || world.server_of(1).string(b"a").is_some();
+        sleep(TIMEOUT).await;
+        assert!(!has_key());
+
+        while !has_key() {
+            sleep(1).await;
+        }
+        sleep(TIMEOUT).await;
+        assert!(!has_key(), "the delete was not repeated");
+    });
+}
+
+/// A master that is loading at the first SET, runs the second, and answers no later one.
+#[derive(Default)]
+struct BrieflyUp {
+    sets: AtomicUsize,
+}
+
+impl Front for BrieflyUp {
+    fn answer(&self, _: u64, words: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>) -> Option<Vec<u8>> {
+        if words[0] != b"SET" {
+            return Some(run());
+        }
+        match self.sets.fetch_add(1, Ordering::Relaxed) {
+            0 => Some(b"-LOADING try again later\r\n".to_vec()),
+            1 => Some(run()),
+            _ => None,
+        }
+    }
+}
+
+/// The second attempt is a probe, and the deadline cuts the third short.
+#[test]
+fn a_wait_reports_the_holder_that_a_probe_has_found_after_an_outage() {
+    let plan = Plan {
+        masters: 1,
+        ..plan(vec![idle()], vec![])
+    };
+
+    passes_with(&plan, async |world| {
+        // The first in a shared queue would not probe.
+        let builder = world.builder(0, &world.current_settings());
+        let builder = builder.without_fair_waiting().without_wake_ups();
+        let redlock = builder.retry(span(10), span(10)).connect().await.unwrap();
+
+        sleep_until(1_000).await;
+        let (server, front) = (world.server_of(0), Arc::new(BrieflyUp::default()));
+        let set = ["SET", "a", "rival", "PX", "2000"].map(Vec::from);
+        server.call(&set).unwrap();
+        server.put_behind(front.clone());
+
+        let lock = redlock.lock("a").ttl(span(TTL)).wait(span(TIMEOUT / 2));
+        let error = lock.acquire().await.unwrap_err();
+        assert!(front.sets.load(Ordering::Relaxed) > 2, "{error:#}");
+        assert!(error.is_held() && error.failed() == 0, "{error:#}");
+    });
+}
+
+/// The replicas lag for longer than the caller waits, but not for a request's timeout.
+#[test]
+fn a_wait_that_ends_while_a_counter_is_restored_blames_no_replica() {
+    let mut faults = vec![Fault(Failover(PROMOTED, 0), 500, 800)];
+    faults.extend(NODES.map(|node| Fault(Lag(node), 5_000, 5_000 + TIMEOUT / 2)));
+    let plan = Plan {
+        clients: vec![idle()],
+        ..contended(Topology::Sentinel, true, faults)
+    };
+
+    passes_with(&plan, async |world| {
+        let settings = world.current_settings();
+        let _writes_markers = world.connect(0, &settings).await;
+
+        // This handle starts no repair, whose requests would lend their timeout to a shared batch.
+        sleep_until(4_500).await;
+        let builder = world.builder(0, &settings).restarts(Restarts::ReadOnly);
+        let redlock = builder.connect().await.unwrap();
+
+        sleep_until(5_000).await;
+        let lock = redlock.lock("a").ttl(span(TTL)).fenced();
+        let error = lock.wait(span(TIMEOUT / 3)).acquire().await.unwrap_err();
+        assert!(error.is_wait_timeout() && error.failed() == 0, "{error:#}");
+    });
+}
