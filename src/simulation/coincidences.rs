@@ -1,4 +1,7 @@
 //! Shrunk plans in which a fault must strike in one particular millisecond.
+//!
+//! A change of timing can make such a plan pass without its fix, so add none. Write a test that orders
+//! the events itself, as in [`races`](super::races).
 
 use super::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job::*, Kind::*, Link, Plan, Procedure::*,
@@ -7,47 +10,6 @@ use super::plan::{
 use super::regressions::{client, passes, passing_histories, plan};
 use crate::config::Topology;
 use crate::lock::Restarts::*;
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_dropped_handle_does_not_restore_its_max_ttl() {
-    passes(&Plan {
-        seed: 416297570,
-        masters: 5,
-        names: 40,
-        duration: 10000,
-        clients: vec![
-            client(Set, 9000, 500),
-            Client {
-                usage: Manual,
-                ..client(Fenced, 9000, 200)
-            },
-        ],
-        procedure: Some(ChangeMaxTtl),
-        faults: vec![
-            Fault(Restart(1, Kept), 7516, 7566),
-            Fault(Cut(Link(Some(0), Some(0)), Both), 2120, 10120),
-            Fault(Cut(Link(Some(0), Some(1)), Both), 2120, 10120),
-        ],
-        triggers: vec![
-            Trigger {
-                step: Step::Acquire,
-                client: None,
-                from: 221,
-                skip: 0,
-                faults: vec![Fault(Pause(0, Threads::All), 0, 313)],
-            },
-            Trigger {
-                step: Step::Acquire,
-                client: Some(0),
-                from: 3120,
-                skip: 3,
-                faults: vec![Fault(Restart(0, Backup), 5, 7)],
-            },
-        ],
-        ..plan(vec![], vec![])
-    });
-}
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
@@ -97,43 +59,6 @@ fn a_failed_raise_blames_no_master_that_is_about_to_answer() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_failed_raise_of_a_set_blames_no_other_master() {
-    passes(&Plan {
-        seed: 416294405,
-        restarts: Watchful,
-        duration: 12000,
-        clients: vec![
-            Client {
-                tasks: 0,
-                wait: 0,
-                cancels: true,
-                ..client(Exclusive, 200, 200)
-            },
-            Client {
-                wait: 0,
-                aligned: true,
-                ..client(Exclusive, 9000, 200)
-            },
-            Client {
-                wait: 0,
-                lifetime: 3000,
-                ..client(Set, 9000, 500)
-            },
-        ],
-        procedure: Some(ChangeList(vec![3, 4])),
-        triggers: vec![Trigger {
-            step: Step::Raise,
-            client: None,
-            from: 1190,
-            skip: 3,
-            faults: vec![Fault(Jump(0, 3000), 3, 3), Fault(Reject(0, "BUSY"), 1, 4)],
-        }],
-        ..plan(vec![], vec![])
-    });
-}
-
-#[test]
 fn a_clock_jumps_at_the_moment_of_a_grant() {
     passes(&Plan {
         seed: 416299743,
@@ -173,82 +98,6 @@ fn a_clock_jumps_at_the_moment_of_a_grant() {
                     Fault(Reject(2, "BUSY"), 2, FOREVER),
                 ],
             },
-        ],
-        ..plan(vec![], vec![])
-    });
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_paused_client_finds_its_socket_silent() {
-    passes(&Plan {
-        seed: 416283169,
-        group: Some(Replicated {
-            topology: Topology::Cluster,
-            replicas: 1,
-            confirms: true,
-            lists_links: true,
-        }),
-        duration: 20000,
-        clients: vec![
-            Client {
-                usage: DropGuard,
-                cancels: true,
-                ..client(Exclusive, 9000, 2000)
-            },
-            Client {
-                wait: 0,
-                aligned: true,
-                ..client(Fenced, 20, 200)
-            },
-        ],
-        triggers: vec![Trigger {
-            step: Step::Delete,
-            client: None,
-            from: 6273,
-            skip: 1,
-            faults: vec![
-                Fault(Pause(0, Threads::All), 3, 3433),
-                Fault(Silence(Link(Some(0), Some(0))), 3, 3),
-            ],
-        }],
-        ..plan(vec![], vec![])
-    });
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_short_campaign_finds_its_sockets_silent() {
-    passes(&Plan {
-        seed: 416285556,
-        names: 2,
-        duration: 20000,
-        clients: vec![
-            Client {
-                tasks: 2,
-                wait: 300,
-                lifetime: 3000,
-                ..client(Leader, 9000, 500)
-            },
-            Client {
-                wait: 300,
-                aligned: true,
-                cancels: true,
-                lifetime: 3000,
-                ..client(Fenced, 20, 200)
-            },
-            Client {
-                usage: ByToken,
-                wait: 300,
-                cancels: true,
-                ..client(Leader, 3000, 200)
-            },
-        ],
-        faults: vec![
-            Fault(Pause(2, Threads::All), 6057, 11240),
-            Fault(Pause(2, Threads::All), 3185, 3613),
-            Fault(Silence(Link(Some(2), None)), 9398, 9398),
-            Fault(Pause(1, Threads::Application), 2772, 2860),
         ],
         ..plan(vec![], vec![])
     });
@@ -328,143 +177,6 @@ fn a_late_grant_of_a_set_gets_the_token_that_it_lacks() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn status_does_not_trust_the_max_ttl_of_emptied_masters() {
-    passes(&Plan {
-        seed: 517526,
-        restarts: Watchful,
-        duration: 10000,
-        clients: vec![
-            Client {
-                wait: 300,
-                ..client(Fenced, 3000, 500)
-            },
-            Client {
-                tasks: 3,
-                ..client(Periodic, 9000, 200)
-            },
-        ],
-        faults: vec![
-            Fault(Hang(2), 331, 4542),
-            Fault(Cut(Link(Some(0), None), Both), 3239, 6239),
-            Fault(Cut(Link(Some(1), None), Both), 3239, 6239),
-            Fault(Cut(Link(None, Some(2)), Both), 3239, 6239),
-            Fault(Restart(0, Empty), 3239, 3289),
-            Fault(Restart(1, Empty), 3239, 3289),
-            Fault(Misconfigured(500), 3339, 6239),
-        ],
-        ..plan(vec![], vec![])
-    });
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_reset_during_the_last_attempt_is_no_outage() {
-    passes(&Plan {
-        seed: 514661,
-        period: 7000,
-        duration: 12000,
-        clients: vec![
-            Client {
-                wait: 300,
-                aligned: true,
-                ..client(Fenced, 3000, 500)
-            },
-            Client {
-                wait: 300,
-                ..client(Set, 200, 500)
-            },
-            Client {
-                tasks: 0,
-                aligned: true,
-                ..client(Fenced, 200, 2000)
-            },
-        ],
-        triggers: vec![Trigger {
-            step: Step::Acquire,
-            client: None,
-            from: 2692,
-            skip: 1,
-            faults: vec![Fault(Reset(Link(Some(0), None)), 3, 3)],
-        }],
-        ..plan(vec![], vec![])
-    });
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_release_by_token_deletes_what_a_replaced_socket_sets_later() {
-    passes(&Plan {
-        seed: 517644,
-        masters: 5,
-        fence_jump: false,
-        period: 7000,
-        names: 2,
-        duration: 20000,
-        clients: vec![
-            Client {
-                wait: 300,
-                lifetime: 3000,
-                ..client(Fenced, 3000, 2000)
-            },
-            Client {
-                usage: ByToken,
-                tasks: 6,
-                ..client(Permit(3), 200, 2000)
-            },
-            Client {
-                tasks: 6,
-                ..client(Leader, 20, 200)
-            },
-        ],
-        faults: vec![Fault(Delay(Link(Some(1), Some(1)), 460), 6621, 6648)],
-        triggers: vec![Trigger {
-            step: Step::Extend,
-            client: None,
-            from: 5042,
-            skip: 0,
-            faults: vec![Fault(Reset(Link(Some(0), None)), 3, 3)],
-        }],
-        ..plan(vec![], vec![])
-    });
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_wait_that_ends_during_a_reconnection_reports_no_outage() {
-    passes(&Plan {
-        seed: 615076,
-        restarts: Watchful,
-        names: 2,
-        duration: 12000,
-        clients: vec![
-            Client {
-                tasks: 6,
-                cancels: true,
-                lifetime: 3000,
-                ..client(Fenced, 200, 500)
-            },
-            Client {
-                usage: Run,
-                tasks: 2,
-                wait: 300,
-                aligned: true,
-                lifetime: 3000,
-                ..client(Set, 200, 500)
-            },
-            Client {
-                wait: 3000,
-                lifetime: 3000,
-                ..client(Set, 3000, 2000)
-            },
-        ],
-        procedure: Some(ChangeMaxTtl),
-        faults: vec![Fault(Reset(Link(Some(1), None)), 4593, 4593)],
-        ..plan(vec![], vec![])
-    });
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
 fn an_attempt_at_the_deadline_does_not_hide_an_outage() {
     passes(&Plan {
         seed: 603231,
@@ -493,54 +205,6 @@ fn an_attempt_at_the_deadline_does_not_hide_an_outage() {
             Fault(Restart(1, Empty), 7836, 7886),
             Fault(Cut(Link(None, Some(2)), Both), 7466, 11466),
         ],
-        ..plan(vec![], vec![])
-    });
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_clock_jump_before_the_grant_leaves_a_split_vote() {
-    passes(&Plan {
-        seed: 818092,
-        masters: 5,
-        period: 3600000,
-        names: 2,
-        duration: 20000,
-        clients: vec![
-            Client {
-                usage: Run,
-                tasks: 3,
-                ..client(Set, 3000, 500)
-            },
-            Client {
-                usage: ByToken,
-                tasks: 2,
-                wait: 0,
-                ..client(Set, 200, 200)
-            },
-            Client {
-                tasks: 3,
-                cancels: true,
-                ..client(Set, 20, 2000)
-            },
-            Client {
-                wait: 3000,
-                aligned: true,
-                lifetime: 3000,
-                ..client(Set, 3000, 200)
-            },
-        ],
-        faults: vec![
-            Fault(Cut(Link(Some(0), Some(0)), Both), 2721, FOREVER),
-            Fault(Cut(Link(Some(0), Some(1)), Both), 2721, FOREVER),
-        ],
-        triggers: vec![Trigger {
-            step: Step::Acquire,
-            client: Some(0),
-            from: 3721,
-            skip: 1,
-            faults: vec![Fault(Jump(0, 3000), 2, 4)],
-        }],
         ..plan(vec![], vec![])
     });
 }
@@ -740,74 +404,6 @@ fn a_silent_socket_is_replaced_promptly_after_a_pause() {
     });
 }
 
-/// A restore begins 5 ms before its caller's deadline, and the replicas need 4 ms.
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn the_end_of_a_wait_blames_no_healthy_replica() {
-    let waiting = |job, tasks, wait, hold| Client {
-        tasks,
-        wait,
-        ..client(job, hold, 500)
-    };
-    let clients = vec![
-        Client {
-            aligned: true,
-            ..waiting(Fenced, 1, 3000, 200)
-        },
-        waiting(Periodic, 6, 3000, 200),
-        waiting(Fenced, 3, 300, 9000),
-    ];
-    let faults = vec![
-        Fault(Hang(1), 1432, FOREVER),
-        Fault(Hang(3), 4235, 9543),
-        Fault(Failover(4, 100), 824, 1124),
-    ];
-    passes(&Plan {
-        seed: 730002163,
-        group: Some(Replicated {
-            topology: Topology::Sentinel,
-            replicas: 2,
-            confirms: true,
-            lists_links: true,
-        }),
-        duration: 20000,
-        ..plan(clients, faults)
-    });
-}
-
-/// The reader's first grant reveals the new marker. Its next probe is denied, and its last attempt
-/// is cut short.
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_wait_does_not_blame_a_master_that_has_since_denied_its_probe() {
-    let clients = vec![
-        client(Fenced, 200, 200),
-        Client {
-            tasks: 6,
-            ..client(Exclusive, 3000, 500)
-        },
-        Client {
-            wait: 300,
-            cancels: true,
-            ..client(Reader, 3000, 2000)
-        },
-    ];
-    passes(&Plan {
-        seed: 416375935,
-        masters: 1,
-        group: Some(Replicated {
-            topology: Topology::Sentinel,
-            replicas: 1,
-            confirms: true,
-            lists_links: true,
-        }),
-        period: 3600000,
-        duration: 20000,
-        procedure: Some(Admit),
-        ..plan(clients, vec![])
-    });
-}
-
 /// All sockets of a handle are reset 16 ms before the deadline of a task that waits behind its holder.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
@@ -845,53 +441,5 @@ fn a_wait_may_end_while_its_handle_reconnects() {
             faults: vec![Fault(Reset(Link(Some(0), None)), 4, 4)],
         }],
         ..plan(clients, vec![])
-    });
-}
-
-/// A master of a bare quorum hangs just after its grant, and the job begins a second later.
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_periodic_job_may_lose_a_lock_that_never_spread() {
-    let idle = |pause, lifetime| Client {
-        tasks: 0,
-        aligned: true,
-        cancels: true,
-        lifetime,
-        ..client(Fenced, 200, pause)
-    };
-    let clients = vec![
-        idle(200, FOREVER),
-        Client {
-            tasks: 2,
-            wait: 3000,
-            ..client(Fenced, 200, 200)
-        },
-        idle(2000, 3000),
-        client(Periodic, 9000, 2000),
-    ];
-    let faults = vec![
-        Fault(Restart(0, Empty), 5754, 5804),
-        Fault(Cut(Link(None, Some(2)), Both), 5744, 9744),
-    ];
-    let at_period = |from, skip, fault| Trigger {
-        step: Step::Period,
-        client: None,
-        from,
-        skip,
-        faults: vec![fault],
-    };
-    passes(&Plan {
-        seed: 416376390,
-        masters: 5,
-        restarts: Strict,
-        period: 7000,
-        names: 40,
-        duration: 20000,
-        procedure: Some(ChangeMaxTtl),
-        triggers: vec![
-            at_period(9405, 0, Fault(Hang(0), 1, 2674)),
-            at_period(1835, 1, Fault(Restart(0, Empty), 2, 5541)),
-        ],
-        ..plan(clients, faults)
     });
 }

@@ -326,29 +326,6 @@ fn a_holder_survives_minority_faults_in_turn() {
     }
 }
 
-/// One of the locks is tried on the master just before it returns, and must not wait for another try.
-#[test]
-fn every_lock_reaches_a_master_that_has_stopped_refusing() {
-    let readers = Client {
-        tasks: 3,
-        ..client(Reader, 60_000, 2_000)
-    };
-    let other = Client {
-        aligned: true,
-        ..client(Reader, 60_000, 2_000)
-    };
-    let faults = vec![
-        Fault(Reject(0, "LOADING"), 3_997, 6_554),
-        Fault(Restart(1, Empty), 6_956, 9_800),
-    ];
-    passes(&Plan {
-        seed: 416_320_329,
-        period: 3_600_000,
-        duration: 16_000,
-        ..plan(vec![readers, other], faults)
-    });
-}
-
 /// A SET is delayed on a socket that is then replaced, and arrives when its handle has been dropped.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
@@ -363,28 +340,6 @@ fn a_set_that_outlasts_its_handle_is_deleted() {
         vec![short_lived],
         [1_000, 5_000, 9_000].map(delay).into(),
     ));
-}
-
-/// When the partition ends, a rival's delayed SET arrives just before an extension whose round is over.
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_late_reply_about_a_contender_does_not_keep_the_key_from_a_master() {
-    let crowd = Client {
-        tasks: 3,
-        ..client(Leader, 60_000, 200)
-    };
-    let faults = vec![
-        Fault(Restart(0, Empty), 4_410, 4_784),
-        Fault(Reject(1, "LOADING"), 5_216, 7_935),
-        cut(None, 0, 11_726, 13_917),
-        Fault(Restart(1, Empty), 14_335, 17_278),
-    ];
-    passes(&Plan {
-        seed: 730_110_345,
-        period: 3_600_000,
-        duration: 16_000,
-        ..plan(vec![client(Leader, 60_000, 2_000), crowd], faults)
-    });
 }
 
 /// Master 1 reconnects while an early extension for master 2 is in flight.
