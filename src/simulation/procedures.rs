@@ -3,23 +3,18 @@
 use super::failovers::contended;
 use super::group::NODES;
 use super::plan::{Data, Fault, Job::*, Kind::*, Plan, Procedure};
+use super::races::run_with;
 use super::regressions::{client, cut, plan};
 use super::time::{sleep, span};
-use super::world::{self, Settings, World};
+use super::world::{Settings, World};
 use crate::config::Topology;
 use crate::lock::{Job, Period, Redlock, Restarts};
 use std::time::Duration;
 
 /// Runs `visits` beside the plan's clients, and requires that they come to an end.
 fn passes_with(plan: &Plan, visits: impl AsyncFnOnce(&World<'_>)) {
-    let mut has_ended = false;
-    let report = world::run_beside(plan, false, async |world| {
-        visits(world).await;
-        has_ended = true;
-    });
-
+    let report = run_with(plan, visits);
     assert!(report.violations.is_empty(), "{:?}", report.violations);
-    assert!(has_ended, "the procedure has not finished");
     assert!(!report.history.holds.is_empty());
 }
 
