@@ -171,9 +171,12 @@ LOADS = (
         takeover=5,
         duration=45,
     ),
+    # Only a newer wait can take over a place. So the standbys' waits outlast this load: one that
+    # started again just after the ledger's would keep its place. The jobs are short, because each
+    # step of the ledger's wait queues behind them for a connection.
     Load(
         "ledger of one session, limit of 4",
-        (standby(5, wait=5), Workers(4, (0.4,), wait=3), ledger(wait=3)),
+        (standby(5, wait=60), Workers(4, (0.1,), wait=3), ledger(wait=3, delay=0.5)),
         (STEADY_LEDGER,),
         partitions=5,
         stated_limit=4,
