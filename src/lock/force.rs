@@ -4,7 +4,7 @@ use super::handle::{Redlock, name};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::commands::entry::{Expiry, Removed};
-use crate::master::{Entry, FaultKind, Keys};
+use crate::master::{Entry, Fault, FaultKind, Keys};
 use crate::quorum::Fence;
 use std::sync::Arc;
 
@@ -25,7 +25,9 @@ impl Redlock {
     /// - [`ErrorKind::BadInput`]: an invalid resource name.
     /// - [`ErrorKind::NotALock`]: a master has a value there that is not a string; nothing was deleted.
     /// - [`ErrorKind::Unreachable`]: no quorum answered. Nothing was deleted if a group's replicas
-    ///   were already silent; otherwise the key may be gone. The error's text says which.
+    ///   were already silent, or if no master answered the read that precedes the delete. A large value
+    ///   may need a longer [timeout](crate::Builder::attempt_timeout) for that read. Otherwise the key
+    ///   may be gone. The error's text says which.
     ///
     /// # Cancel safety
     /// If the future is dropped, the key may still be deleted.
@@ -39,8 +41,9 @@ impl Redlock {
         core.voters().await?;
 
         // Read first, so that nothing is deleted if some master has a value that is not a string.
-        let targets = (0..core.addresses.len()).map(|master| (master, Arc::clone(&key)));
-        let entries = self.read_entries(targets.collect()).await?;
+        let entries = core
+            .read_value(Arc::clone(&key), self.read_timeout())
+            .await?;
         let answer = |entry: Entry| entry.map_or_else(Answer::Failed, |_| Answer::Unanswered);
         let mut answers = core.label(entries.iter().cloned().map(answer).collect());
 
@@ -52,6 +55,10 @@ impl Redlock {
         let is_futile = has_fault(&answers, FaultKind::Unconfirmed) && !has_quorum(&answers);
         let outcome = if is_futile || has_fault(&answers, FaultKind::WrongType) {
             "nothing was deleted"
+        } else if !entries.iter().any(is_answered) {
+            // The delete would still run, and its reply with the value would be just as late.
+            "nothing was deleted, because no master answered the read that precedes the delete; \
+             a large value or a slow network needs a longer `Builder::attempt_timeout`"
         } else {
             answers = core.force_release(key).await?;
             keep_unconfirmed(&mut answers, entries);
@@ -90,6 +97,11 @@ impl Redlock {
         }
         Err(core.error(ErrorKind::Unreachable, &Keys::One(resource), answers))
     }
+}
+
+/// An error reply is an answer too: a user may be allowed to delete what it cannot read in full.
+fn is_answered(entry: &Entry) -> bool {
+    entry.as_ref().err().is_none_or(Fault::is_server_answer)
 }
 
 /// A master whose reply was lost may have deleted its value, so the earlier read may be the only copy.

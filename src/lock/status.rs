@@ -16,7 +16,7 @@ use crate::quorum::{
 use crate::sys::clock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// # Inspecting locks
 impl Redlock {
@@ -104,7 +104,7 @@ impl Redlock {
 
         core.voters().await?;
         let began = clock::now();
-        let entries = self.read_entries(targets).await?;
+        let entries = core.read(targets, self.read_timeout(), Moment::MAX).await?;
         let per_key = entries.as_chunks::<7>().0.chunks(quorum_config.masters);
 
         // Assess the masters after the read, so that one that lost data just before it is doubted.
@@ -142,17 +142,13 @@ impl Redlock {
             .collect())
     }
 
-    /// Reads each `(master, key)`. A group is given the time to report that its replicas are silent.
-    pub(super) async fn read_entries(
-        &self,
-        targets: Vec<(usize, Key)>,
-    ) -> Result<Vec<Entry>, Error> {
+    /// A group is given the time to report that its replicas are silent.
+    pub(super) fn read_timeout(&self) -> Duration {
         let core = self.core();
-        let timeout = match core.settings.groups.iter().any(|group| group.confirms()) {
+        match core.settings.groups.iter().any(|group| group.confirms()) {
             true => core.timeout().max(MAX_TIMEOUT),
             false => core.timeout(),
-        };
-        core.read(targets, timeout, Moment::MAX).await
+        }
     }
 
     /// Finds the taken slots above 0. The number of permits is not stored, so all slots are tried.

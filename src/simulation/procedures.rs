@@ -1,14 +1,15 @@
-//! Plans in which a procedure must restore a name that no client has used for a while.
+//! Plans in which a visitor checks what a procedure has done to a name that no client uses.
 
 use super::failovers::contended;
 use super::group::NODES;
-use super::plan::{Data, Fault, Job::*, Kind::*, Plan, Procedure};
+use super::plan::{Data, Direction, Fault, Job::*, Kind::*, Link, Plan, Procedure};
 use super::races::run_with;
 use super::regressions::{client, cut, plan};
-use super::time::{sleep, span};
+use super::time::{sleep, sleep_until, span};
 use super::world::{Settings, World};
 use crate::config::Topology;
 use crate::lock::{Job, Period, Redlock, Restarts};
+use redis::Value;
 use std::time::Duration;
 
 /// Runs `visits` beside the plan's clients, and requires that they come to an end.
@@ -94,4 +95,42 @@ fn tokens_jump_when_replicas_is_added_to_the_url_after_a_loss() {
             assert!(token(visitor(world, &[0])).await > u32::MAX.into());
         });
     }
+}
+
+/// The operator's requests arrive, but the replies are late: first those of all masters, then of one.
+#[test]
+fn a_forced_release_deletes_nothing_until_a_master_answers() {
+    let mut plan = plan(vec![client(Exclusive, 5_000, 20); 2], Vec::new());
+    let operator = Some(plan.operator() + 1);
+    let late = |master, from| {
+        let replies = Cut(Link(operator, master), Direction::Replies);
+        Fault(replies, from, from + 3_000)
+    };
+    plan.faults = vec![late(None, 1_000), late(Some(0), 5_000)];
+
+    passes_with(&plan, async |world| {
+        let redlock = visitor(world, &[0, 1, 2]);
+        let on_each = |words: &[&str]| {
+            let words = Vec::from_iter(words.iter().map(|word| word.as_bytes().to_vec()));
+            let masters = world.masters();
+            Vec::from_iter(masters.map(|(_, server)| server.call(&words).unwrap()))
+        };
+        on_each(&["SET", "data", "3 pears"]);
+
+        // A client holds `r0`, and the checks would see its rival get in.
+        sleep_until(1_100).await;
+        for name in ["data", "r0"] {
+            let error = redlock.force_release(name).await.unwrap_err();
+            assert!(error.to_string().contains("nothing was deleted"), "{error}");
+        }
+
+        sleep_until(5_100).await;
+        assert_eq!(
+            on_each(&["GET", "data"]),
+            vec![Value::BulkString(b"3 pears".into()); 3]
+        );
+        let answers = redlock.force_release("data").await.unwrap();
+        assert_eq!(answers[1].removed_token(), Some(&b"3 pears"[..]));
+        assert_eq!(on_each(&["GET", "data"]), vec![Value::Nil; 3]);
+    });
 }

@@ -72,6 +72,8 @@ queries! {
     FindLeader = find_leader(key: Key) -> Lookup;
     /// Judges the answers that `masters` have given `since` then. The result is indexed by master.
     Assess = assess(masters: Members, since: Moment) -> Vec<Trust>;
+    /// Reads `key` on every master, whatever the size of its value.
+    ReadValue = read_value(key: Key, timeout: Duration) -> Vec<Entry>;
     ForceRelease = force_release(key: Key) -> Vec<MasterAnswer>;
     RaiseCounter = raise_counter(key: Key, value: Fence) -> Vec<Answer>;
     PeriodRound = period_round(key: Key, start: PeriodStart, check: PeriodCheck) -> Vec<Result<PeriodReply, Fault>>;

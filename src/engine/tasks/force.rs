@@ -1,23 +1,34 @@
 //! An operator's changes to one resource: a forced release, and raising its counter.
 
 use super::TaskContext;
-use super::inspect::{broadcast, gather};
+use super::inspect::gather;
 use crate::answer::{Answer, MasterAnswer};
 use crate::engine::client::{Command, Replay};
 use crate::master::commands::{entry, parse};
-use crate::master::{Key, Keys, ask, channel, spread};
+use crate::master::{Entry, Key, Keys, ask, channel, spread};
 use crate::quorum::{Fence, Moment};
 use crate::sys::random;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Reads `key` on every master. It may hold application data of any size.
+pub(super) async fn read_value(engine: &TaskContext, key: &Key, timeout: Duration) -> Vec<Entry> {
+    engine.capacity(Moment::MAX).await;
+    let all = engine.core.all_masters();
+    let read = |_| Command::Large(entry::read(key).into());
+    let results = gather(engine, all, Replay::Always, timeout, read).await;
+    Vec::from_iter((results.into_iter()).map(|result| entry::parse(&mut parse::values(result?))))
+}
 
 /// Deletes `key` regardless of its holder.
 pub(super) async fn force_release(engine: &TaskContext, key: &Key) -> Vec<MasterAnswer> {
     let core = &engine.core;
     let all = engine.core.all_masters();
-    let results = broadcast(engine, all, Replay::IfNotRun, &entry::remove(key)).await;
+    let remove = |_| Command::Large(entry::remove(key).into());
+    let results = gather(engine, all, Replay::IfNotRun, core.timeout(), remove).await;
     let mut answers = Vec::new();
-    for (master, values) in results.enumerate() {
-        let (answer, removed) = match values.and_then(entry::parse_removal) {
+    for (master, result) in results.into_iter().enumerate() {
+        let (answer, removed) = match result.map(parse::values).and_then(entry::parse_removal) {
             Ok((true, removed)) => (Answer::Granted, removed),
             Ok((false, _)) => (Answer::Denied, None),
             Err(fault) => (Answer::Failed(fault), None),

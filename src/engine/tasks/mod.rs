@@ -126,6 +126,7 @@ impl Tasks {
             ProbeHolder(key) => holder::find_holder(&tasks.engine, &key, Members::NONE, clock::now().plus(tasks.engine.core.timeout())),
             FindLeader(key) => holder::find_leader(&tasks.admission, &key),
             Assess(masters, since) => trust::assess(&tasks.admission, masters, since),
+            ReadValue(key, timeout) => force::read_value(&tasks.engine, &key, timeout),
             ForceRelease(key) => force::force_release(&tasks.engine, &key),
             RaiseCounter(key, value) => force::raise_counter(&tasks.engine, key, value),
             PeriodRound(key, start, check) => period::period_round(&tasks.admission, &key, start, check),
