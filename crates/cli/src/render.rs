@@ -1,14 +1,16 @@
 //! Prints all results and errors, as text or JSON.
 //!
 //! A failed write to standard output gives exit status 1, without a message if the pipe is broken.
-//! Failed writes to standard error are ignored.
+//! Failed writes to standard error are ignored, except by [`err_in_full`].
 
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::mpsc;
 use std::thread::Builder;
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::Value;
+use tokio::sync::oneshot;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -97,6 +99,40 @@ pub(crate) fn err(text: &str) {
         let line = sanitize::escape_controls(text);
         drop(with_write_timeout(move || write(io::stderr(), &line)));
     }
+}
+
+/// Prints a line that must not be cut off on standard error, however long its reader takes.
+///
+/// The write runs on another thread, so that a signal can still end the command.
+pub(crate) async fn err_in_full(text: &str) -> io::Result<()> {
+    let line = sanitize::escape_controls(text) + "\n";
+    let copy = line.clone();
+    let (sender, done) = oneshot::channel();
+
+    match Builder::new().spawn(move || drop(sender.send(write_all_to_stderr(&copy)))) {
+        Ok(_) => done.await.map_err(io::Error::other)?,
+        Err(_) => write_all_to_stderr(&line),
+    }
+}
+
+/// Unlike `write_all`, it also waits for a stream that another process has made non-blocking.
+fn write_all_to_stderr(text: &str) -> io::Result<()> {
+    let mut stderr = io::stderr().lock();
+    let mut rest = text.as_bytes();
+    while !rest.is_empty() {
+        match stderr.write(rest) {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(written) => rest = &rest[written..],
+            Err(error)
+                if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) =>
+            {
+                // The next write reports any error.
+                poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], None).unwrap_or_default();
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// Runs a blocking write on another thread; `None` if it times out.

@@ -1,7 +1,7 @@
 //! `quorumlock release`: deletes a lock by its owner token, or by force.
 
 use quorumlock::quorum::{Certainty, slot_name};
-use quorumlock::{Answer as Reply, MasterAnswer, Redlock, Released};
+use quorumlock::{Answer as Reply, Error, MasterAnswer, Redlock, Released};
 use serde_json::{Map, Value, json};
 
 use super::slot::{check_other_slots, other_taken_slots};
@@ -56,11 +56,10 @@ async fn by_force(
 ) -> Result<Answer, Failure> {
     let resource = slot_name(name, slot);
     let key = [settings.prefix().unwrap_or_default(), &resource].concat();
-    let answers = redlock.force_release(&resource).await.map_err(|error| {
-        // A minority may have deleted data. That is kept out of the message, which gets redacted.
-        render::err(&removed::undo(&key, error.masters()).unwrap_or_default());
-        Failure::for_existing_lock(error)
-    })?;
+    let answers = match redlock.force_release(&resource).await {
+        Ok(answers) => answers,
+        Err(error) => return Err(failed(&key, error).await),
+    };
 
     let deleted = answers.iter().any(removed::is_deleted);
     let others = other_taken_slots(redlock, name, slot).await;
@@ -100,7 +99,13 @@ async fn by_force(
     } else if !deleted {
         note.extend(status::pattern_hint(name).map(|hint| format!(" {hint}")));
     }
-    note.extend(removed::undo(&key, &answers).map(|undo| format!("\n{undo}")));
+
+    // The JSON has the values itself, and goes to standard output, which has no time limit.
+    if let Some(undo) = removed::undo(&key, &answers).filter(|_| !settings.json()) {
+        let printed = render::err_in_full(&format!("{note}\n{undo}")).await;
+        printed.map_err(|error| Failure::system("cannot print the deleted value", &error))?;
+        note.clear();
+    }
 
     let mut json = to_json(&resource, deleted);
     json["masters"] = answers.iter().map(master).collect();
@@ -116,6 +121,15 @@ async fn by_force(
         json: Some(json),
         ..Answer::only(status::exit(certainty))
     })
+}
+
+/// A minority may have deleted data. That is kept out of the message, which gets redacted.
+async fn failed(key: &[u8], error: Error) -> Failure {
+    if let Some(undo) = removed::undo(key, error.masters()) {
+        // The exit status reports a failure either way.
+        drop(render::err_in_full(&undo).await);
+    }
+    Failure::for_existing_lock(error)
 }
 
 fn to_json(resource: &[u8], released: bool) -> Value {

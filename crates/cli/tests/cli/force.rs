@@ -1,12 +1,15 @@
 //! `release --force` reports all that it deletes, in enough detail to restore data.
 
 use std::fs::{self, File};
-use std::process::Command;
+use std::io::{self, PipeReader};
+use std::process::{Child, Command};
+use std::time::Duration;
 
-use quorumlock_masters::{Fault, Fleet, ScriptedMaster, Server};
+use quorumlock_masters::{Fault, Fleet, ScriptedMaster, Server, eventually, pause};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::support::{Said, on, on_urls, output, words};
+use crate::support::{Said, WAIT_LIMIT, default_timeouts, on, on_urls, output, words};
 
 const CART: &str = r#"{"cart":[1,2]}"#;
 const TOKEN: &str = "00112233445546778899aabbccddeeff";
@@ -153,6 +156,100 @@ fn data_is_reported_if_the_reply_is_lost_but_not_if_the_delete_is_refused() {
             assert_eq!(said.expect(69).err.contains(text), is_deleted, "{said:?}");
         }
     }
+}
+
+/// Larger than a pipe's buffer.
+fn large_value() -> String {
+    "0123456789".repeat(20_000)
+}
+
+/// Deletes a large value from the first master. Nothing reads the command's standard error yet.
+fn release_into_pipe(fleet: &Fleet, is_blocking: bool) -> (Child, PipeReader) {
+    fleet[0].command(&["SET", "k", &large_value()]).unwrap();
+    let (reader, writer) = io::pipe().unwrap();
+    rustix::io::ioctl_fionbio(&writer, !is_blocking).unwrap();
+
+    let mut command = on(fleet);
+    command.args(words("release k --force")).stderr(writer);
+    let child = command.spawn().unwrap();
+    assert!(eventually(WAIT_LIMIT, || !fleet[0].exists("k")));
+    (child, reader)
+}
+
+#[test]
+fn a_reader_that_pauses_gets_the_whole_value() {
+    let cases = [(0, true, 0), (2, true, 69), (0, false, 0)];
+    let started = cases.map(|(dead, is_blocking, code)| {
+        let fleet = Fleet::start(1 + dead);
+        fleet[1..].iter().for_each(Server::kill);
+        (release_into_pipe(&fleet, is_blocking), code, fleet)
+    });
+
+    // Other messages wait for a second.
+    pause(Duration::from_secs(3));
+    for ((mut child, reader), code, _fleet) in started {
+        let text = io::read_to_string(reader).unwrap();
+        let command = format!("SET 'k' '{}' NX\n", large_value());
+        assert!(text.contains(&command), "{} bytes", text.len());
+        assert_eq!(child.wait().unwrap().code(), Some(code));
+    }
+}
+
+#[test]
+fn a_value_that_was_not_printed_is_a_failure() {
+    let fleet = Fleet::start(1);
+    let (mut child, reader) = release_into_pipe(&fleet, true);
+    drop(reader);
+    assert_eq!(child.wait().unwrap().code(), Some(1));
+
+    // A reader that never goes on does not make the command immune to signals.
+    let (child, reader) = release_into_pipe(&fleet, true);
+    let has_begun = || rustix::io::ioctl_fionread(&reader).unwrap() > 0;
+    assert!(eventually(WAIT_LIMIT, has_begun));
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+    Said::from(child.wait_with_output().unwrap()).expect(143);
+}
+
+#[test]
+fn nothing_is_deleted_unless_a_master_answers_the_first_read() {
+    let masters = [(); 3].map(|()| ScriptedMaster::start());
+    let urls = masters.each_ref().map(ScriptedMaster::url);
+    let release = |options: &str| {
+        let line = format!("release k --force --restarts off {options}");
+        output(default_timeouts::on_urls(&urls), words(&line))
+    };
+    for master in &masters {
+        master.with_store(|store| store.set(b"k", CART.as_bytes(), None));
+        master.reply_to("GET", Fault::HalfThenSilence);
+    }
+
+    let said = release("--timeout 300ms");
+    for text in ["nothing was deleted", "--timeout"] {
+        assert!(said.expect(69).err.contains(text), "{said:?}");
+    }
+    let is_spared = |master: &ScriptedMaster| master.commands_of("DEL").is_empty();
+    assert!(masters.iter().all(is_spared));
+
+    // One answer is enough, even an error.
+    masters.iter().for_each(ScriptedMaster::lift_all);
+    masters[0].reply_to("PTTL", Fault::error("NOPERM no"));
+    masters[1].reply_to("GET", Fault::Cut);
+    masters[2].reply_to("GET", Fault::Cut);
+    let said = release("--timeout 20s");
+    assert!(said.expect(69).err.contains(CART), "{said:?}");
+    assert!(!masters[0].exists("k"));
+}
+
+/// As with a large value, the reply takes long on any connection, although the master accepts new ones.
+#[test]
+fn a_longer_timeout_fetches_a_slow_value() {
+    let master = ScriptedMaster::start();
+    master.with_store(|store| store.set(b"k", CART.as_bytes(), None));
+    master.reply_to("PTTL", Fault::Delay(Duration::from_millis(1_500)));
+
+    let said = output(on_urls(&[master.url()]), words("release k --force"));
+    assert!(said.expect(0).err.contains(CART), "{said:?}");
+    assert!(!master.exists("k"));
 }
 
 #[test]
