@@ -158,7 +158,7 @@ pub(super) fn stalls(deployment: &Deployment) -> Vec<Finding> {
         );
         findings.push(Finding::warning("stalls", &[index], what).with_advice(
             "Votes and extensions fail if they take longer than the per-master timeout.",
-            "Keep slow commands and large data off the masters. Then clear this finding with SLOWLOG RESET and LATENCY RESET, or wait a day; for a fork, use CONFIG RESETSTAT.",
+            "Keep slow commands and large data off the masters. Then wait a day, or clear this finding with SLOWLOG RESET and LATENCY RESET; for a fork, use CONFIG RESETSTAT. These commands need an administrator.",
         ));
     }
     if findings.is_empty() && deployment.covers_all_reached(deployment.with_info().count()) {

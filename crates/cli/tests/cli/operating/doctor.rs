@@ -119,6 +119,8 @@ fn reports_misconfigured_masters() {
     report.assert_finding("danger", "endless", &[2, 3, 4, 5, 6], "stuck");
     report.assert_finding("danger", "clocks", &[3], "ahead of the others");
     report.assert_finding("warning", "stalls", &[4], "EVAL, ");
+    let advice = "These commands need an administrator";
+    assert!(report.said.out.contains(advice), "{:?}", report.said);
     report.assert_finding("danger", "writes", &[5], "persistence error");
     report.assert_finding("warning", "eviction", &[6], "volatile-ttl");
     report.assert_finding("danger", "persistence", &[7], "everysec");
