@@ -9,6 +9,8 @@ pub use crate::master::commands::entry::{Expiry, Removed};
 pub use crate::master::{Reason, layout};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::front_ends::*;
+#[cfg(feature = "postgres")]
+pub use crate::postgres::listing::{ListedLock, Listing, list_locks};
 
 /// How long a lock has been held, once that is a whole TTL.
 pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<std::time::Duration> {

@@ -122,6 +122,36 @@ fn label_of(name: &[u8], checksum: u32) -> String {
     format!("{}{checksum}", &whole[..MAX_LABEL_LEN - checksum.len()])
 }
 
+/// The name that `label` quotes in full, if that is the name of lock `id`. Any session can set any label.
+pub(super) fn name_in_label(label: &str, id: LockId) -> Option<Vec<u8>> {
+    let quoted = label.strip_prefix(LABEL_PREFIX)?;
+    let name = unescape(quoted.strip_prefix('"')?.strip_suffix('"')?)?;
+    (ServerKey::of_name(&name).id == id).then_some(name)
+}
+
+/// Reverses `escape_ascii`.
+fn unescape(text: &str) -> Option<Vec<u8>> {
+    let mut bytes = text.bytes();
+    let mut plain = Vec::new();
+    while let Some(byte) = bytes.next() {
+        if byte != b'\\' {
+            plain.push(byte);
+            continue;
+        }
+        plain.push(match bytes.next()? {
+            b'n' => b'\n',
+            b'r' => b'\r',
+            b't' => b'\t',
+            b'x' => {
+                let digits = [bytes.next()?, bytes.next()?];
+                u8::from_str_radix(str::from_utf8(&digits).ok()?, 16).ok()?
+            }
+            other => other,
+        });
+    }
+    Some(plain)
+}
+
 impl LockId {
     /// The SQL expression that calls an advisory lock function on this lock.
     pub(super) fn call(self, function: &str, shared: bool) -> String {
@@ -144,6 +174,22 @@ impl LockId {
                 (halves.0, halves.1, 1)
             }
             Self::Pair(first, second) => (first.cast_unsigned(), second.cast_unsigned(), 2),
+        }
+    }
+
+    /// Reverses [`in_pg_locks`](Self::in_pg_locks).
+    pub(super) fn from_pg_locks(classid: u32, objid: u32, objsubid: i16) -> Self {
+        match objsubid {
+            2 => Self::Pair(classid.cast_signed(), objid.cast_signed()),
+            _ => Self::One(((u64::from(classid) << 32) | u64::from(objid)).cast_signed()),
+        }
+    }
+
+    /// The key with these numbers.
+    pub(super) fn key(self) -> Key {
+        match self {
+            Self::One(number) => number.into(),
+            Self::Pair(first, second) => (first, second).into(),
         }
     }
 }
@@ -252,5 +298,35 @@ mod tests {
         assert_eq!(LockId::One(-1).in_pg_locks(), (u32::MAX, u32::MAX, 1));
         assert_eq!(LockId::One((5 << 32) + 6).in_pg_locks(), (5, 6, 1));
         assert_eq!(LockId::Pair(5, -1).in_pg_locks(), (5, u32::MAX, 2));
+
+        for id in [
+            LockId::One(i64::MIN + 6),
+            LockId::One(-1),
+            LockId::Pair(-5, 1),
+        ] {
+            let (classid, objid, objsubid) = id.in_pg_locks();
+            assert_eq!(LockId::from_pg_locks(classid, objid, objsubid), id);
+        }
+    }
+
+    #[test]
+    fn a_label_names_only_the_lock_with_its_hash() {
+        for byte in 0..=u8::MAX {
+            let name = [b'a', byte, b'x', b'4', b'1'];
+            let key = ServerKey::of_name(&name);
+            assert_eq!(name_in_label(&key.label, key.id), Some(name.to_vec()));
+            assert_eq!(name_in_label(&key.label, LockId::One(7)), None);
+        }
+
+        let shortened = ServerKey::of_name(&[b'x'; 100]);
+        for label in [
+            &*shortened.label,
+            "quorumlock \"",
+            r#"quorumlock "\""#,
+            r#"quorumlock "\x4""#,
+            r#"quorumlock "\xé""#,
+        ] {
+            assert_eq!(name_in_label(label, shortened.id), None, "{label}");
+        }
     }
 }

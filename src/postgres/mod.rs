@@ -62,6 +62,7 @@ mod handle;
 mod key;
 mod libpq;
 mod limit;
+pub(crate) mod listing;
 mod logins;
 mod own_thread;
 mod periods;

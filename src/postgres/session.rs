@@ -29,6 +29,10 @@ use tokio_postgres::{AsyncMessage, Client, Row, Statement};
 /// The timeout for statements that do not wait for a lock.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The query for the holders and waiters of all advisory locks in the session's database.
+pub(super) const ADVISORY_LOCKS: &str = "SELECT * FROM pg_catalog.pg_locks WHERE locktype = 'advisory' \
+    AND database = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid()))";
+
 /// The suffix and arguments of the advisory lock functions, and the parameter that follows them.
 const VARIANTS: [(&str, u8); 4] = [
     ("($1)", 2),
@@ -90,6 +94,19 @@ pub struct Holder {
 }
 
 impl Holder {
+    /// Reads the first five columns: pid, label, whether the mode is shared, address and port.
+    pub(super) fn from_row(row: &Row) -> Result<Self, tokio_postgres::Error> {
+        let host: Option<IpAddr> = row.try_get(3)?;
+        let port: Option<i32> = row.try_get(4)?;
+        let port = port.and_then(|port| u16::try_from(port).ok());
+        Ok(Self {
+            pid: row.try_get(0)?,
+            application_name: row.try_get(1)?,
+            client_address: host.zip(port).map(SocketAddr::from),
+            is_reader: row.try_get(2)?,
+        })
+    }
+
     /// The backend's process id, as in `pg_stat_activity`.
     pub fn pid(&self) -> i32 {
         self.pid
@@ -307,19 +324,8 @@ impl Session {
              LEFT JOIN pg_catalog.pg_stat_activity a ON a.pid = l.pid WHERE l.granted ORDER BY l.pid",
             locks_on(id)
         );
-        let holder = |row: &Row| {
-            let host: Option<IpAddr> = row.try_get(3)?;
-            let port: Option<i32> = row.try_get(4)?;
-            let port = port.and_then(|port| u16::try_from(port).ok());
-            Ok(Holder {
-                pid: row.try_get(0)?,
-                application_name: row.try_get(1)?,
-                client_address: host.zip(port).map(SocketAddr::from),
-                is_reader: row.try_get(2)?,
-            })
-        };
         let rows = self.client.query_typed(&sql, &[]).await;
-        rows.and_then(|rows| rows.iter().map(holder).collect())
+        rows.and_then(|rows| rows.iter().map(Holder::from_row).collect())
             .map_err(from_postgres)
     }
 
@@ -383,9 +389,7 @@ fn first_column(row: Result<Row, tokio_postgres::Error>) -> Result<bool, Fault> 
 fn locks_on(id: LockId) -> String {
     let (classid, objid, objsubid) = id.in_pg_locks();
     format!(
-        "SELECT * FROM pg_catalog.pg_locks WHERE locktype = 'advisory' \
-         AND database = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())) \
-         AND classid = '{classid}' AND objid = '{objid}' AND objsubid = {objsubid}"
+        "{ADVISORY_LOCKS} AND classid = '{classid}' AND objid = '{objid}' AND objsubid = {objsubid}"
     )
 }
 

@@ -194,7 +194,9 @@ and says who that was. Of a semaphore, it deletes only the permit in --slot.
 
 --force deletes any string, since another library's lock can have any value. If
 that is not in quorumlock's format, it may have been application data, so it is
-printed in full, with its expiry, as a command that restores it.
+printed in full, with its expiry, as a command that restores it. That waits for
+a slow reader of standard error, and exits with 1 if it cannot be written. If no
+master answers the first read within --timeout, nothing is deleted.
 
 With --json: {resource, released}. --force adds holder, if known, and masters,
 where granted means deleted and denied means no such key; released is false if
@@ -262,7 +264,14 @@ With a postgres:// URL, the verdict is free, held or, during the quarantine
 after a restart, unknown. sessions lists the holders: [{pid, application_name,
 client_address}]. pid is the server's process, for pg_terminate_backend. The
 address is null for a Unix socket, or if your role may not see it. last_period
-and unreadable are as above.";
+and unreadable are as above.
+
+Without a name, it lists all advisory locks of that database, starting with
+those that sessions wait for. With --json: {resources: [{resource, key, verdict,
+sessions, waiters}], complete}. key is the lock's number, or its two numbers, as
+a string. resource is null unless a session's application_name has the whole
+name, under your prefix. pid is null for a prepared transaction. During the
+quarantine, complete is false and the exit status is 69.";
 
 pub(crate) const STATUS_EXAMPLES: &str = "\
 Examples:

@@ -1,5 +1,7 @@
 //! `quorumlock status` of a PostgreSQL server: which sessions hold a lock there, and its last period.
 
+mod list;
+
 use std::time::{Duration, SystemTime};
 
 use quorumlock::postgres::{Holder, Key, Locks};
@@ -15,6 +17,9 @@ use crate::sanitize::redact;
 use crate::settings::Settings;
 use crate::{dates, names, settings};
 
+/// The pid that a list gives a prepared transaction.
+const NO_PROCESS: i32 = 0;
+
 /// The start of the last recorded period. An error here does not affect the verdict or the exit status.
 type LastPeriod = Result<Option<SystemTime>, Error>;
 
@@ -25,18 +30,25 @@ pub(crate) async fn holders(
 ) -> Result<Answer, Failure> {
     if args.matching.is_some() || args.watch.is_some() {
         return Err(Failure::bad_input(
-            "--matching and --watch are not supported with PostgreSQL; name the resources instead",
-        ));
-    }
-    if args.resources().next().is_none() {
-        return Err(Failure::bad_input(
-            "PostgreSQL stores only hashes of lock names, so they cannot be listed; name the resources to show",
+            "--matching and --watch are not supported with PostgreSQL; `quorumlock status` without a name lists all locks",
         ));
     }
     if settings.masters()?.len() > 1 {
         return Err(Failure::bad_input(ONLY_ONE));
     }
+
     let locks = server(url, settings)?.connect().await?;
+    let answer = match args.resources().next() {
+        Some(_) => named(&locks, args).await,
+        None => list::all(&locks).await,
+    };
+
+    // The server would log a TLS connection that just ends with the process.
+    let _remaining = locks.close(Duration::ZERO).await;
+    answer
+}
+
+async fn named(locks: &Locks, args: &Status) -> Result<Answer, Failure> {
     let (mut texts, mut values) = (Vec::new(), Vec::new());
     let mut exit = Exit::Done;
     for name in args.resources() {
@@ -54,7 +66,7 @@ pub(crate) async fn holders(
         };
 
         if verdict == "free" {
-            warn_of_advisory_key(&locks, &resource).await;
+            warn_of_advisory_key(locks, &resource).await;
         }
 
         let last_period = locks.last_period(Key::from(&*resource)).await;
@@ -63,8 +75,6 @@ pub(crate) async fn holders(
         values.push(to_json(&resource, verdict, &found, &last_period));
     }
 
-    // The server would log a TLS connection that just ends with the process.
-    let _remaining = locks.close(Duration::ZERO).await;
     Ok(Answer {
         text: texts.join("\n"),
         json: Some(json!({"resources": values})),
@@ -105,6 +115,9 @@ fn fault_of(error: &Error) -> Option<&Fault> {
 
 fn describe_holders(found: &[Holder]) -> String {
     let session = |holder: &Holder| {
+        if holder.pid() == NO_PROCESS {
+            return "a prepared transaction".to_owned();
+        }
         let name = names::show(holder.application_name().as_bytes());
         let origin = holder
             .client_address()
@@ -135,19 +148,22 @@ fn to_json(resource: &[u8], verdict: &str, found: &[Holder], last_period: &LastP
     let mut json = Map::new();
     names::put(&mut json, "resource", resource);
     json.insert("verdict".to_owned(), json!(verdict));
-    let session = |holder: &Holder| {
-        json!({
-            "pid": holder.pid(),
-            "application_name": holder.application_name(),
-            "client_address": holder.client_address().map(|address| address.to_string()),
-        })
-    };
-    let sessions: Vec<Value> = found.iter().map(session).collect();
-    json.insert("sessions".to_owned(), json!(sessions));
+    json.insert("sessions".to_owned(), sessions_to_json(found));
 
     let start = last_period.as_ref().ok().copied().flatten();
     let unreadable = last_period.is_err().then_some("last_period");
     json.insert("last_period".to_owned(), json!(start.map(dates::period)));
     json.insert("unreadable".to_owned(), json!(unreadable.as_slice()));
     Value::Object(json)
+}
+
+fn sessions_to_json(holders: &[Holder]) -> Value {
+    let session = |holder: &Holder| {
+        json!({
+            "pid": (holder.pid() != NO_PROCESS).then_some(holder.pid()),
+            "application_name": holder.application_name(),
+            "client_address": holder.client_address().map(|address| address.to_string()),
+        })
+    };
+    holders.iter().map(session).collect()
 }

@@ -33,6 +33,7 @@ mod periods;
 mod playground;
 mod postgres;
 mod postgres_env;
+mod postgres_list;
 mod postgres_periods;
 mod process_groups;
 mod published;

@@ -158,4 +158,12 @@ fn a_quarantined_postgres_server_is_unknown() {
     server.restart();
     let json = ask(&server.url(), "", "status k --json").expect(69).json();
     assert_eq!(json["resources"][0]["verdict"], "unknown", "{json}");
+
+    // Each command gets a whole quarantine.
+    server.restart();
+    let said = ask(&server.url(), "", "status");
+    assert!(said.expect(69).out.starts_with("unknown: "), "{said:?}");
+    server.restart();
+    let json = ask(&server.url(), "", "status --json").expect(69).json();
+    assert_eq!(json["complete"], false, "{json}");
 }
