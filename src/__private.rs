@@ -11,6 +11,7 @@ pub use crate::master::{Reason, layout};
 pub use crate::postgres::front_ends::*;
 #[cfg(feature = "postgres")]
 pub use crate::postgres::listing::{ListedLock, Listing, list_locks};
+pub use crate::telemetry::categories_warning;
 
 /// How long a lock has been held, once that is a whole TTL.
 pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<std::time::Duration> {

@@ -50,6 +50,11 @@ impl AcquireTrace {
     ) -> Self {
         let names = names.into();
         let muted = cfg!(any(feature = "tracing", feature = "metrics")) && telemetry.is_forked();
+        #[cfg(feature = "metrics")]
+        if !muted {
+            telemetry.check_categories();
+        }
+
         Self {
             #[cfg(feature = "tracing")]
             span: if muted || !telemetry.queue.has_spare_room() {

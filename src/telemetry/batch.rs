@@ -116,6 +116,8 @@ impl Batch {
             | Event::UnconfirmedRelease { .. } => {}
             #[cfg(feature = "tracing")]
             Event::PastTtl { .. } => {}
+            #[cfg(feature = "metrics")]
+            Event::MistypedCategories(_) => {}
         }
     }
 

@@ -29,6 +29,11 @@ pub(super) struct Categories {
     other: Arc<str>,
 }
 
+/// A warning if the list of categories in the environment seems to be mistyped.
+pub fn categories_warning() -> Option<String> {
+    Categories::from_environment().warning()
+}
+
 impl Categories {
     pub(super) fn from_environment() -> Self {
         let list = std::env::var_os(VARIABLE).unwrap_or_default();
@@ -56,6 +61,41 @@ impl Categories {
         let longest = matching.max_by_key(|prefix| prefix.len());
         Arc::clone(longest.unwrap_or(&self.other))
     }
+
+    /// Names can contain any text, so a suspicious entry keeps its meaning, and only gets this warning.
+    pub(super) fn warning(&self) -> Option<String> {
+        let entry = self.prefixes.iter().find(|entry| {
+            self.is_json(entry) || self.has_separator(entry) || has_placeholder(entry)
+        })?;
+        Some(format!(
+            "{VARIABLE} has the entry {entry:?}, which matches only names that start with exactly that \
+             text. List plain prefixes with commas between them, as in {VARIABLE}=leader:,invoice:,cron:report"
+        ))
+    }
+
+    /// Whether `entry` opens an array or object, which the commas may have split.
+    fn is_json(&self, entry: &str) -> bool {
+        let closes_array = self.prefixes.last().is_some_and(|last| last.ends_with(']'));
+        (entry.starts_with('[') && closes_array) || entry.starts_with("{\"")
+    }
+
+    /// In a list that has commas, a space between two words is taken for a part of the name.
+    fn has_separator(&self, entry: &str) -> bool {
+        let is_alone = self.prefixes.len() == 1;
+        entry.contains([';', '|'])
+            || entry.contains(": ")
+            || (is_alone && entry.contains(char::is_whitespace))
+    }
+}
+
+/// Whether `entry` looks like the template of a name, such as `invoice:{id}`.
+fn has_placeholder(entry: &str) -> bool {
+    // Braces at the start, or before a final colon, are a hash tag: `{locks}:job`, `app:{locks}:`.
+    let has_inner_braces = entry.rfind('{').is_some_and(|at| at > 0) && !entry.ends_with("}:");
+    has_inner_braces
+        || ["<", "*", "%s", "%d"]
+            .iter()
+            .any(|mark| entry.contains(mark))
 }
 
 #[cfg(test)]
@@ -75,6 +115,47 @@ mod tests {
             let names = ["cron:report:eu", "cron:backup", "cron", ""];
             let found = names.map(|name| categories.of(name.as_bytes()).to_string());
             assert_eq!(found, ["cron:report", "cron:", "other", "other"], "{list}");
+            assert_eq!(categories.warning(), None, "{list}");
+        }
+    }
+
+    #[test]
+    fn a_mistyped_list_gets_a_warning_and_keeps_its_meaning() {
+        for (list, entry) in [
+            ("invoice:;cron:", "invoice:;cron:"),
+            ("invoice:|cron:", "invoice:|cron:"),
+            ("invoice cron", "invoice cron"),
+            ("leader:,invoice: cron:", "invoice: cron:"),
+            (r#"["invoice:", "cron:"]"#, r#"["invoice:"#),
+            (r#"'["invoice:"]'"#, r#"["invoice:"]"#),
+            (r#"{"invoice:":1}"#, r#"{"invoice:":1}"#),
+            ("cron:,invoice:{id}", "invoice:{id}"),
+            ("user:{}:cart", "user:{}:cart"),
+            ("{locks}:invoice:{id}", "{locks}:invoice:{id}"),
+            ("invoice:<id>", "invoice:<id>"),
+            ("invoice:%s", "invoice:%s"),
+            ("user:*:cart", "user:*:cart"),
+        ] {
+            let categories = Categories::parse(list);
+            let warning = categories.warning().expect(list);
+            assert!(warning.contains(&format!("{entry:?}")), "{warning}");
+            assert_eq!(&*categories.of(entry.as_bytes()), entry);
+        }
+    }
+
+    #[test]
+    fn hash_tags_and_other_plausible_prefixes_get_no_warning() {
+        for list in [
+            "",
+            "{locks}:",
+            "{locks}",
+            "{locks}:invoice:,{locks}:cron:",
+            "app:{locks}:",
+            "[eu]:,invoice:",
+            "daily report,invoice:",
+            "leader:,invoice:,cron:report",
+        ] {
+            assert_eq!(Categories::parse(list).warning(), None, "{list}");
         }
     }
 }

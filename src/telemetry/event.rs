@@ -234,6 +234,9 @@ pub(super) enum Event {
     },
     /// A warning about the deployment.
     Notice(String),
+    /// The warning about the list of categories.
+    #[cfg(feature = "metrics")]
+    MistypedCategories(String),
     /// The p99 hold time exceeds the configured percentage of the TTL.
     HeldLong { p99_percent: u32, warn_percent: u32 },
 }

@@ -263,7 +263,12 @@ impl Emitter {
 
     fn emit(&mut self, event: Event, addresses: &[Arc<str>]) {
         #[cfg(feature = "metrics")]
-        self.meter.batch.add(&event, addresses);
+        {
+            self.meter.batch.add(&event, addresses);
+            if let Event::MistypedCategories(warning) = &event {
+                print_unless_traced(warning);
+            }
+        }
         #[cfg(feature = "tracing")]
         super::trace::emit(&event, addresses);
         // The span of an acquisition is closed by this drop.
@@ -286,6 +291,18 @@ impl Emitter {
             super::trace::dropped(more);
         }
     }
+}
+
+/// A program with metrics need not have a subscriber, and must still learn that its labels are wrong.
+#[cfg(feature = "metrics")]
+fn print_unless_traced(warning: &str) {
+    use std::io::{Write, stderr};
+
+    #[cfg(feature = "tracing")]
+    if super::trace::is_enabled(Level::Warning) {
+        return;
+    }
+    drop(stderr().write_all(format!("quorumlock: warning: {warning}\n").as_bytes()));
 }
 
 /// Whether dropping the event would close a span, and so call the subscriber on the sender's

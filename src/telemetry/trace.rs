@@ -127,6 +127,8 @@ pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
             parent,
         } => parent.emit(|id| long_wait(names, *waited, refusal.as_ref(), holder.as_deref(), id)),
         Event::Notice(text) => warn!(target: TARGET, parent: ROOT, "{text}"),
+        #[cfg(feature = "metrics")]
+        Event::MistypedCategories(text) => warn!(target: TARGET, parent: ROOT, "{text}"),
         Event::Health { master, fault } => health(&addresses[*master], fault.as_ref()),
         Event::MasterFault { .. } | Event::Job { .. } => {}
         Event::PastTtl { subject, held } => {

@@ -8,6 +8,7 @@
     reason = "a test that cannot go on has failed"
 )]
 
+mod categories;
 mod counts;
 mod events;
 mod faulty_subscriber;

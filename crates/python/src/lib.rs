@@ -43,7 +43,7 @@ mod _native {
         notifier::Notifier,
         operation::{Operation, sleep},
         process::begin_exit,
-        samples::{keep_samples, metrics, take_samples},
+        samples::{categories_warning, keep_samples, metrics, take_samples},
         settings::{check_prefix, parse_duration, parse_masters, read_file, read_masters, unquote},
     };
 

@@ -33,6 +33,11 @@ pub(crate) fn keep_samples() {
     buffer().start();
 }
 
+#[pyfunction]
+pub(crate) fn categories_warning() -> Option<String> {
+    quorumlock::__private::categories_warning()
+}
+
 /// Returns each series since the previous call: its metric's name, labels, count and observations.
 #[pyfunction]
 pub(crate) fn take_samples() -> Vec<(&'static str, Vec<String>, u64, Vec<f64>)> {

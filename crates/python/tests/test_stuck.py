@@ -82,6 +82,30 @@ def test_hold_of_a_whole_ttl_is_logged_once(either, key, logged, caplog):
     assert sum(key in record.getMessage() for record in caplog.records) == 1
 
 
+@pytest.mark.parametrize(
+    ("categories", "warnings"), [("invoice:;cron:", 1), ("invoice:{id}", 1), ("{locks}:", 0)]
+)
+def test_mistyped_categories_get_one_warning_once_metrics_are_on(
+    program, monkeypatch, categories, warnings
+):
+    monkeypatch.setenv("QUORUMLOCK_CATEGORIES", categories)
+    scenario = """
+    class Printer(logging.Handler):
+        def emit(self, record):
+            if os.environ["QUORUMLOCK_CATEGORIES"] in record.getMessage():
+                print(record.levelname)
+
+    logging.getLogger("quorumlock").addHandler(Printer())
+    lock()
+    print("on")
+    for _ in range(2):
+        use_prometheus()
+        lock()
+    redlock.close()
+    """
+    program(PRELUDE + scenario).finish("on\n" + "WARNING\n" * warnings)
+
+
 def test_periodic_jobs_are_counted(program, urls):
     scenario = """
     use_prometheus()

@@ -8,6 +8,7 @@ observability lists the metrics, and has alerts for them.
 """
 
 import functools
+import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -51,11 +52,18 @@ def use_opentelemetry(meter: "Meter") -> None:
 
 
 def _use(library: str, sink: _reporter.Sink) -> None:
+    _check_categories()
     _reporter.use(library, sink)
 
     # Otherwise the first lock starts the thread, so that a server that only forks workers has none.
     if _monitor.is_running():
         _reporter.start()
+
+
+@functools.cache  # One warning is enough.
+def _check_categories() -> None:
+    if warning := _native.categories_warning():
+        logging.getLogger("quorumlock").warning("%s", warning)
 
 
 # Both are cached, because the libraries object to a metric that is defined twice.
