@@ -214,7 +214,7 @@ impl Lock {
     /// ```no_run
     /// # use std::time::Duration;
     /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
-    /// let guard = redlock.lock("leader").ttl(Duration::from_secs(10)).acquire().await?;
+    /// let guard = redlock.lock("leader:mailer").ttl(Duration::from_secs(10)).acquire().await?;
     /// # Ok(()) }
     /// ```
     pub fn ttl(mut self, ttl: Duration) -> Self {

@@ -146,6 +146,68 @@ fn alerts_fire_when_they_should() {
     assert_promtool_passes(&path("tests/telemetry/work_alerts_test.yaml"));
 }
 
+/// The category of a lock, with the list that the page advises.
+fn category_of(name: &str) -> String {
+    let page = std::fs::read_to_string(path("docs/observability.md")).unwrap();
+    let (_, rest) = page.split_once("`QUORUMLOCK_CATEGORIES=").unwrap();
+    let (list, _) = rest.split_once('`').unwrap();
+    let matching = list.split(',').filter(|prefix| name.starts_with(prefix));
+    let longest = matching.max_by_key(|prefix| prefix.len());
+    longest.unwrap_or("other").to_owned()
+}
+
+/// An hour in which `holder` has the lock `name`, and another process waits for it.
+fn held_for_an_hour(name: &str, holder: &str) -> [Value; 2] {
+    let category = category_of(name);
+    let series = |instance: &str, state: &str, values: &str| {
+        let labels = format!("instance={instance:?},category={category:?},state={state:?}");
+        let series =
+            format!(r#"quorumlock_active_seconds_total{{job="pay",kind="lock",{labels}}}"#);
+        json!({"series": series, "values": values})
+    };
+    [
+        series(holder, "held_long", "_x11 60+60x49"),
+        series(&format!("rival of {holder}"), "waiting", "0+60x60"),
+    ]
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn the_manuals_leaders_raise_no_alert_and_hide_no_hung_lock() {
+    // Each recipe's lock is the last one that its file takes before this text.
+    let recipes = [
+        ("docs/frameworks.md", "await run_scheduler()"),
+        ("docs/library.md", "while_held(lead)"),
+        ("docs/tutorial.md", "go back to standby"),
+        ("examples/shutdown.rs", "while_held(lead)"),
+        ("examples/tutorial/leader.rs", "go back to standby"),
+    ];
+    let leaders = recipes.map(|(file, marker)| {
+        let text = std::fs::read_to_string(path(file)).unwrap();
+        let (before, _) = text.split_once(marker).unwrap();
+        let (_, name) = before.rsplit_once(".lock(\"").unwrap();
+        held_for_an_hour(name.split('"').next().unwrap(), file)
+    });
+    let leaders = leaders.concat();
+
+    let case = |series: &[Value], fired: &[Value]| {
+        let query = "count by (instance) (count_over_time(ALERTS[1h]))";
+        let expectation = json!({"expr": query, "eval_time": "60m", "exp_samples": fired});
+        json!({"interval": "1m", "input_series": series, "promql_expr_test": [expectation]})
+    };
+    // It has been pending, and then firing.
+    let hung = [json!({"labels": r#"{instance="hung"}"#, "value": 2})];
+    let beside = |name| [&leaders[..], &held_for_an_hour(name, "hung")].concat();
+    let tests = json!({
+        "rule_files": [path("docs/monitoring/alerts.yaml")],
+        "tests": [case(&leaders, &[]), case(&beside("invoice:7"), &hung), case(&beside("export"), &hung)],
+    });
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, tests.to_string()).unwrap();
+    assert_promtool_passes(file.path());
+}
+
 /// A counter with labels does not exist before its first increment, which `increase()` thus misses.
 #[test]
 #[ignore = "needs promtool"]

@@ -231,10 +231,10 @@ def test_one_of_uvicorns_workers_runs_the_scheduler(program, fleet, tmp_path):
 
     first = start_worker("first")
     first.expect("started")
-    fleet.steal("scheduler")
+    fleet.steal("leader:scheduler")
     first.expect("stopped")
     for client in fleet.clients:
-        client.delete("scheduler")
+        client.delete("leader:scheduler")
     first.expect("started")
 
     # A standby serves requests, and can be shut down, without having run the scheduler.
@@ -248,7 +248,7 @@ def test_one_of_uvicorns_workers_runs_the_scheduler(program, fleet, tmp_path):
     successor.expect("started")
     successor.send_signal(signal.SIGINT)
     successor.finish("stopped\n")
-    assert fleet.count("scheduler") <= 1
+    assert fleet.count("leader:scheduler") <= 1
 
 
 def test_a_thousand_calls_on_one_name_take_turns(memory):
