@@ -5,6 +5,7 @@
 //! `studying.rs` tests the laboratory tour.
 #![cfg(unix)]
 
+mod cron;
 mod error_messages;
 mod helpers;
 mod links;
