@@ -16,6 +16,8 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use tempfile::NamedTempFile;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::oneshot;
 
 /// A running example. It prints to a file, so a test can tell what it has done by a given moment.
 struct Program {
@@ -173,4 +175,41 @@ async fn a_job_that_times_out_stays_due() {
 
     assert!(nightly(&rival, async || Ok(())).await.unwrap());
     assert_eq!(hung.unwrap_err().to_string(), "timed out");
+}
+
+/// Cancels work that awaits `cat`, and returns what that child still echoes for the next holder.
+async fn echo_after_a_cancellation(kill_on_drop: bool) -> String {
+    let fleet = Fleet::start(1);
+    let (ours, rival) = (connect(fleet.urls()).await, connect(fleet.urls()).await);
+
+    let (send_pipes, pipes) = oneshot::channel();
+    let work = ours.lock("convert").while_held(async move |_held| {
+        let mut child = tokio::process::Command::new("cat")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(kill_on_drop)
+            .spawn()
+            .unwrap();
+        let ends = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        send_pipes.send(ends).unwrap();
+        child.wait().await
+    });
+    let (mut input, mut output) = tokio::select! {
+        ends = pipes => ends.unwrap(),
+        ended = work => panic!("the work ended by itself: {ended:?}"),
+    };
+
+    let _guard = take_over(&rival, "convert").await;
+    drop(input.write_all(b"still working").await); // A dead child's pipe is broken.
+    drop(input);
+
+    let mut echo = String::new();
+    output.read_to_string(&mut echo).await.unwrap();
+    echo
+}
+
+#[tokio::test]
+async fn a_child_process_outlives_its_lock_unless_it_is_killed_on_drop() {
+    assert_eq!(echo_after_a_cancellation(false).await, "still working");
+    assert_eq!(echo_after_a_cancellation(true).await, "");
 }
