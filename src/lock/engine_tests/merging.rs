@@ -245,7 +245,7 @@ async fn sets_get_one_warning_only_where_info_leaves_room_for_a_proxy() {
     ] {
         let fixture = Fixture::on(server, rules).await;
         let warnings_for = async |names: [&str; 2]| {
-            fixture.redlock.lock_all(names).try_acquire().await.unwrap();
+            let _guard = fixture.redlock.lock_all(names).try_acquire().await.unwrap();
             let notices = fixture.redlock.take_notices();
             notices.iter().filter(|it| it.contains("proxy")).count()
         };
