@@ -195,8 +195,8 @@ and says who that was. Of a semaphore, it deletes only the permit in --slot.
 --force deletes any string, since another library's lock can have any value. If
 that is not in quorumlock's format, it may have been application data, so it is
 printed in full, with its expiry, as a command that restores it. That waits for
-a slow reader of standard error, and exits with 1 if it cannot be written. If no
-master answers the first read within --timeout, nothing is deleted.
+a slow reader of standard error. If no master answers the first read within
+--timeout, nothing is deleted.
 
 With --json: {resource, released}. --force adds holder, if known, and masters,
 where granted means deleted and denied means no such key; released is false if

@@ -103,15 +103,16 @@ pub(crate) fn err(text: &str) {
 
 /// Prints a line that must not be cut off on standard error, however long its reader takes.
 ///
-/// The write runs on another thread, so that a signal can still end the command.
-pub(crate) async fn err_in_full(text: &str) -> io::Result<()> {
+/// The write runs on another thread, so that a signal can still end the command. As with any
+/// message, a stream that is closed or broken does not change the exit status.
+pub(crate) async fn err_in_full(text: &str) {
     let line = sanitize::escape_controls(text) + "\n";
     let copy = line.clone();
     let (sender, done) = oneshot::channel();
 
     match Builder::new().spawn(move || drop(sender.send(write_all_to_stderr(&copy)))) {
-        Ok(_) => done.await.map_err(io::Error::other)?,
-        Err(_) => write_all_to_stderr(&line),
+        Ok(_) => drop(done.await),
+        Err(_) => drop(write_all_to_stderr(&line)),
     }
 }
 

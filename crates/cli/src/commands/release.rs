@@ -58,7 +58,7 @@ async fn by_force(
     let key = [settings.prefix().unwrap_or_default(), &resource].concat();
     let answers = match redlock.force_release(&resource).await {
         Ok(answers) => answers,
-        Err(error) => return Err(failed(&key, error).await),
+        Err(error) => return Err(failed(settings, &key, error).await),
     };
 
     let deleted = answers.iter().any(removed::is_deleted);
@@ -102,8 +102,7 @@ async fn by_force(
 
     // The JSON has the values itself, and goes to standard output, which has no time limit.
     if let Some(undo) = removed::undo(&key, &answers).filter(|_| !settings.json()) {
-        let printed = render::err_in_full(&format!("{note}\n{undo}")).await;
-        printed.map_err(|error| Failure::system("cannot print the deleted value", &error))?;
+        render::err_in_full(&format!("{note}\n{undo}")).await;
         note.clear();
     }
 
@@ -124,10 +123,12 @@ async fn by_force(
 }
 
 /// A minority may have deleted data. That is kept out of the message, which gets redacted.
-async fn failed(key: &[u8], error: Error) -> Failure {
-    if let Some(undo) = removed::undo(key, error.masters()) {
-        // The exit status reports a failure either way.
-        drop(render::err_in_full(&undo).await);
+async fn failed(settings: &Settings, key: &[u8], error: Error) -> Failure {
+    match removed::undo(key, error.masters()) {
+        // The JSON has the values too, and its reader may not read standard error until it has come.
+        Some(undo) if settings.json() => render::err(&undo),
+        Some(undo) => render::err_in_full(&undo).await,
+        None => {}
     }
     Failure::for_existing_lock(error)
 }

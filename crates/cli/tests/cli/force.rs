@@ -196,11 +196,26 @@ fn a_reader_that_pauses_gets_the_whole_value() {
 }
 
 #[test]
-fn a_value_that_was_not_printed_is_a_failure() {
+fn an_error_in_json_does_not_wait_for_a_reader_of_standard_error() {
+    let fleet = Fleet::start(3);
+    fleet[1..].iter().for_each(Server::kill);
+    fleet[0].command(&["SET", "k", &large_value()]).unwrap();
+    let (_unread, writer) = io::pipe().unwrap();
+
+    let mut command = on(&fleet);
+    command
+        .args(words("release k --force --json"))
+        .stderr(writer);
+    let said = Said::from(command.output().unwrap());
+    assert!(said.expect(69).out.contains(&large_value()));
+}
+
+#[test]
+fn a_closed_pipe_or_a_signal_ends_the_wait_for_a_reader() {
     let fleet = Fleet::start(1);
     let (mut child, reader) = release_into_pipe(&fleet, true);
     drop(reader);
-    assert_eq!(child.wait().unwrap().code(), Some(1));
+    assert_eq!(child.wait().unwrap().code(), Some(0));
 
     // A reader that never goes on does not make the command immune to signals.
     let (child, reader) = release_into_pipe(&fleet, true);
