@@ -57,10 +57,17 @@ impl Redlock {
             "nothing was deleted"
         } else if !entries.iter().any(is_answered) {
             // The delete would still run, and its reply with the value would be just as late.
-            "nothing was deleted, because no master answered the read that precedes the delete; \
-             a large value or a slow network needs a longer `Builder::attempt_timeout`"
+            match has_fault(&answers, FaultKind::Timeout) {
+                true => {
+                    "nothing was deleted, because no master answered the read that precedes the \
+                     delete; a large value or a slow network needs a longer `Builder::attempt_timeout`"
+                }
+                false => "nothing was deleted",
+            }
         } else {
-            answers = core.force_release(key).await?;
+            answers = core
+                .force_release(key, entries.iter().any(is_large))
+                .await?;
             keep_unconfirmed(&mut answers, entries);
             "the key may be gone on any master that the delete has reached"
         };
@@ -97,6 +104,11 @@ impl Redlock {
         }
         Err(core.error(ErrorKind::Unreachable, &Keys::One(resource), answers))
     }
+}
+
+/// Whether the value may take long to arrive. No token or list of readers is this large.
+fn is_large(entry: &Entry) -> bool {
+    matches!(entry, Ok(Some((value, _))) if value.len() > 16 * 1_024)
 }
 
 /// An error reply is an answer too: a user may be allowed to delete what it cannot read in full.

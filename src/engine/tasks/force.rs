@@ -21,10 +21,17 @@ pub(super) async fn read_value(engine: &TaskContext, key: &Key, timeout: Duratio
 }
 
 /// Deletes `key` regardless of its holder.
-pub(super) async fn force_release(engine: &TaskContext, key: &Key) -> Vec<MasterAnswer> {
+pub(super) async fn force_release(
+    engine: &TaskContext,
+    key: &Key,
+    is_large: bool,
+) -> Vec<MasterAnswer> {
     let core = &engine.core;
     let all = engine.core.all_masters();
-    let remove = |_| Command::Large(entry::remove(key).into());
+    let remove = |_| match is_large {
+        true => Command::Large(entry::remove(key).into()),
+        false => Command::Many(entry::remove(key).into()),
+    };
     let results = gather(engine, all, Replay::IfNotRun, core.timeout(), remove).await;
     let mut answers = Vec::new();
     for (master, result) in results.into_iter().enumerate() {

@@ -259,12 +259,23 @@ fn nothing_is_deleted_unless_a_master_answers_the_first_read() {
 #[test]
 fn a_longer_timeout_fetches_a_slow_value() {
     let master = ScriptedMaster::start();
-    master.with_store(|store| store.set(b"k", CART.as_bytes(), None));
+    master.with_store(|store| store.set(b"k", large_value().as_bytes(), None));
     master.reply_to("PTTL", Fault::Delay(Duration::from_millis(1_500)));
 
     let said = output(on_urls(&[master.url()]), words("release k --force"));
-    assert!(said.expect(0).err.contains(CART), "{said:?}");
+    assert!(said.expect(0).err.contains(&large_value()));
     assert!(!master.exists("k"));
+}
+
+#[test]
+fn a_refused_connection_is_not_blamed_on_a_large_value() {
+    let fleet = Fleet::start(1);
+    fleet[0].kill();
+
+    let said = output(on(&fleet), words("release k --force"));
+    let message = &said.expect(69).err;
+    assert!(message.contains("nothing was deleted"), "{message}");
+    assert!(!message.contains("large value"), "{message}");
 }
 
 #[test]
