@@ -82,7 +82,7 @@ impl Categories {
     /// In a list that has commas, a space between two words is taken for a part of the name.
     fn has_separator(&self, entry: &str) -> bool {
         let is_alone = self.prefixes.len() == 1;
-        entry.contains([';', '|'])
+        entry.contains(';')
             || entry.contains(": ")
             || (is_alone && entry.contains(char::is_whitespace))
     }
@@ -90,10 +90,10 @@ impl Categories {
 
 /// Whether `entry` looks like the template of a name, such as `invoice:{id}`.
 fn has_placeholder(entry: &str) -> bool {
-    // Braces at the start, or before a final colon, are a hash tag: `{locks}:job`, `app:{locks}:`.
-    let has_inner_braces = entry.rfind('{').is_some_and(|at| at > 0) && !entry.ends_with("}:");
-    has_inner_braces
-        || ["<", "*", "%s", "%d"]
+    // Braces at the start or before more text may be a hash tag: `{locks}`, `app:{locks}:invoice:`.
+    let ends_in_braces = entry.ends_with('}') && entry.rfind('{').is_some_and(|at| at > 0);
+    ends_in_braces
+        || ["{}", "<", "*", "%s", "%d"]
             .iter()
             .any(|mark| entry.contains(mark))
 }
@@ -123,7 +123,6 @@ mod tests {
     fn a_mistyped_list_gets_a_warning_and_keeps_its_meaning() {
         for (list, entry) in [
             ("invoice:;cron:", "invoice:;cron:"),
-            ("invoice:|cron:", "invoice:|cron:"),
             ("invoice cron", "invoice cron"),
             ("leader:,invoice: cron:", "invoice: cron:"),
             (r#"["invoice:", "cron:"]"#, r#"["invoice:"#),
@@ -151,6 +150,8 @@ mod tests {
             "{locks}",
             "{locks}:invoice:,{locks}:cron:",
             "app:{locks}:",
+            "app:{locks}:invoice:",
+            "auth0|",
             "[eu]:,invoice:",
             "daily report,invoice:",
             "leader:,invoice:,cron:report",
