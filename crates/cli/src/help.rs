@@ -41,16 +41,19 @@ COMMAND's exit status.";
 pub(crate) const RUN_EXAMPLES: &str = "\
 Examples:
   quorumlock run invoice:4821 --wait 10s -- python3 charge.py
-  quorumlock run nightly --once-per day -- ./backup.sh";
+  quorumlock run nightly --once-per day --max-hold 1h -- ./backup.sh";
 
 pub(crate) const RUN_LONG: &str = "\
 Examples:
   quorumlock run nightly -- ./backup.sh --all
-  quorumlock run nightly --no-wait --conflict-exit 0 -- ./backup.sh      skip if already running
-  quorumlock run nightly --once-per day -- ./backup.sh                   skip if done today
   quorumlock run gpu --permits 3 -- ./encode.sh
   quorumlock run invoice:4821 --wait 10s --ttl 1m -- python3 charge.py
   quorumlock run deploy --report - -- sh -c 'make && make install'
+
+Under cron, skip a job that is already running, or one that is done for today.
+Without --max-hold, a run that hangs would keep all later ones from starting.
+  quorumlock run nightly --no-wait --conflict-exit 0 --max-hold 1h -- ./backup.sh
+  quorumlock run nightly --once-per day --max-hold 1h -- ./backup.sh
 
 A name has one --once-per record. Give each job its own, around a common lock.
 Set QUORUMLOCK_MASTERS for this: the inner run does not inherit --masters or any
