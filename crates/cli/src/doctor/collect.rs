@@ -48,10 +48,7 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
     let entries = direct::entries(settings)?;
     let scratch = Scratch::new(settings.prefix().unwrap_or_default(), like);
     // Wait longer than a lock would, so that a slow master is reported as slow rather than down.
-    let reply_timeout = settings
-        .timeout()
-        .unwrap_or(REPLY_TIMEOUT)
-        .max(REPLY_TIMEOUT);
+    let reply_timeout = settings.timeout().unwrap_or_default().max(REPLY_TIMEOUT);
     let prefix = settings.prefix().unwrap_or_default();
     let (diagnoses, refusal) = match client::diagnose(settings).await {
         Ok(diagnoses) => (diagnoses, None),
@@ -99,14 +96,9 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
             )
             .await;
         }
-
-        // This comes last, since a proxy may close the connection at a script with several keys.
-        // Where scratch keys are refused, it would only fill the ACL's log.
-        if server.failed_write.is_none() {
-            server.spread_keys = shards::find_spread_keys(conn, &scratch).await;
-        }
     })
     .await;
+    probe_shards(&mut examined, &scratch).await;
     let masters = entries.iter().zip(&located).zip(examined);
     let masters = masters.map(|((entry, located), result)| {
         describe(
@@ -123,6 +115,17 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
         restarts: settings.restarts(),
         masters: join_all(masters).await,
     })
+}
+
+/// This comes last, since a proxy may close the connection at a script with several keys.
+async fn probe_shards(examined: &mut [QueryResult<(Connection, Server)>], scratch: &Scratch) {
+    on_each(examined, async |_, conn, server| {
+        // Where scratch keys are refused, the probe would only fill the ACL's log.
+        if server.failed_write.is_none() {
+            server.spread_keys = shards::find_spread_keys(conn, scratch).await;
+        }
+    })
+    .await;
 }
 
 async fn describe(
