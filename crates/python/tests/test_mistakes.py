@@ -116,7 +116,9 @@ def test_decorator_above_a_task_locks_nothing_and_warns_once(memory, state, key,
 
 
 def test_task_is_found_beneath_another_decorator_and_can_still_be_called(memory, state, warned_of):
-    @celery.shared_task
+    task, _ = celery_queue()
+
+    @task
     def beneath():
         return state()
 
@@ -131,7 +133,9 @@ def test_task_is_found_beneath_another_decorator_and_can_still_be_called(memory,
 
 
 def test_celerys_workflow_is_no_task(memory, warned_of):
-    @celery.shared_task
+    task, _ = celery_queue()
+
+    @task
     def step():
         pass
 
