@@ -40,6 +40,7 @@ struct Limits {
     standby_second: f64,
     cycle: f64,
     extension: f64,
+    recorded_extension: f64,
 }
 
 const MASTERS: Limits = Limits {
@@ -47,6 +48,7 @@ const MASTERS: Limits = Limits {
     standby_second: 8.0,
     cycle: 6.0,
     extension: 5.0,
+    recorded_extension: 10.0,
 };
 
 const GROUP: Limits = Limits {
@@ -54,6 +56,7 @@ const GROUP: Limits = Limits {
     standby_second: 10.0,
     cycle: 17.0,
     extension: 12.0,
+    recorded_extension: 18.0,
 };
 
 /// The costs at one size of the fleet.
@@ -65,6 +68,8 @@ struct Costs {
     standby: Usage,
     standby_connections: f64,
     extension: Usage,
+    /// With the renewal of a holder record, which every exclusive lock has after one TTL.
+    recorded_extension: Usage,
     cycle: Usage,
     contended_cycle: Usage,
 }
@@ -100,7 +105,10 @@ impl Clients<'_> {
         let idle = self.watch().await;
         let idle_connections = connections(self.servers) / count;
 
-        let extension = self.extensions(idle).await;
+        let extension = self.extensions(self.own_locks(), idle).await;
+        let labelled = self.own_locks().map(|lock| lock.label(""));
+        let recorded_extension = self.extensions(labelled, idle).await;
+
         // A thousand cycles a second in all, so that the clients' CPU time is no limit.
         let hold = Duration::from_millis(self.count().into());
         let cycle = self.cycles(self.own_locks(), hold, idle).await;
@@ -114,21 +122,28 @@ impl Clients<'_> {
             standby,
             standby_connections,
             extension,
+            recorded_extension,
             cycle,
             contended_cycle,
         }
     }
 
     /// The cost of an extension, while each handle holds one lock.
-    async fn extensions(&self, idle: Usage) -> Usage {
+    async fn extensions(&self, locks: impl Iterator<Item = Lock>, idle: Usage) -> Usage {
         // A lock is extended after a third of its TTL, so each is extended twice in the window.
         let interval = WINDOW / 2;
-        let mut guards = Vec::new();
-        for lock in self.own_locks() {
-            guards.push(lock.ttl(3 * interval).acquire().await.unwrap());
-            // Processes are not in step, so the server cannot serve them in batches.
-            sleep(interval / 2 / self.count()).await;
+
+        // Processes are not in step, so the server cannot serve them in batches. The delays must
+        // not add up, or the first locks would outlast their TTL in the window, and get records.
+        let mut acquisitions = JoinSet::new();
+        for (index, lock) in (0..).zip(locks) {
+            let delay = interval / 2 * index / self.count();
+            acquisitions.spawn(async move {
+                sleep(delay).await;
+                lock.ttl(3 * interval).acquire().await.unwrap()
+            });
         }
+        let guards = acquisitions.join_all().await;
 
         let usage = self.watch().await.beyond(idle);
         for guard in guards {
@@ -200,6 +215,7 @@ fn print(costs: &Costs) {
     println!("  an idle handle, each second {}", costs.idle);
     println!("  a standby, each second      {}", costs.standby);
     println!("  an extension                {}", costs.extension);
+    println!("  the same with its record    {}", costs.recorded_extension);
     println!("  a cycle on its own name     {}", costs.cycle);
     println!("  a cycle on the common name  {}", costs.contended_cycle);
 }
@@ -212,6 +228,11 @@ fn check_counts(costs: &Costs, limits: &Limits, report: &mut Report) {
         ("an idle handle's second", costs.idle, limits.idle_second),
         ("a standby's second", costs.standby, limits.standby_second),
         ("an extension", costs.extension, limits.extension),
+        (
+            "an extension with its record",
+            costs.recorded_extension,
+            limits.recorded_extension,
+        ),
         ("a cycle", costs.cycle, limits.cycle),
     ] {
         report.at_most(&format!("commands of {what}"), usage.commands, limit);
