@@ -16,9 +16,13 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 const HANDLES: u32 = 300;
-/// The server's CPU limit, in calls on a short queue for each handle and second. With 5, the
-/// recovery can miss its limit. With 8, a script that always parses the whole queue recovers too.
-const CALLS_ALLOWED: f64 = 6.0;
+/// The server's CPU limit, in calls on a short queue for each handle and second. With 6, the
+/// recovery can miss its limit. Even with 8, a script that always parses the whole queue sometimes
+/// recovers, so it is the limit on a call's relative cost that catches such a script every time.
+const CALLS_ALLOWED: f64 = 8.0;
+/// The cost of a call is measured over some ten seconds, so that some round finds the host undisturbed.
+const ROUNDS: u32 = 41;
+const BETWEEN_ROUNDS: Duration = Duration::from_millis(200);
 /// Longer than the attempt timeout, and than an entry of the queue lasts.
 const STALL: Duration = Duration::from_secs(3);
 /// For how many seconds after the stall the turns are counted.
@@ -33,18 +37,22 @@ pub(crate) async fn run(report: &mut Report) {
         handles.push(Redlock::connect([server.url()]).await.unwrap());
     }
 
-    let [short, long] = call_costs(&server, &handles).await;
+    let costs = call_costs(&server, &handles).await;
+    let [short, long] = costs.each_ref().map(|rounds| median(rounds));
     println!("  a call on a queue of 6: {short:.0} µs of CPU, of 120: {long:.0} µs");
     report.at_most("a call on a queue of 120, relative to 6", long / short, 2.0);
 
-    let share = CALLS_ALLOWED * f64::from(HANDLES) * short / 1e6;
+    // On a shared host, a call can cost twice as much for seconds on end. A limit that was derived
+    // from such rounds would be so generous that any script recovers.
+    let cheapest = costs[0].iter().copied().fold(short, f64::min);
+    let share = CALLS_ALLOWED * f64::from(HANDLES) * cheapest / 1e6;
     println!("  {HANDLES} handles, {:.1}% of a core", 100.0 * share);
     let seconds = recovery(server, &handles, share).await;
     report.at_most("seconds from a stall to half the rate", seconds, 15.0);
 }
 
-/// The server's microseconds of CPU for joining or leaving a queue of 6, and one of 120.
-async fn call_costs(server: &Server, handles: &[Redlock]) -> [f64; 2] {
+/// The server's microseconds of CPU for joining or leaving a queue of 6, and one of 120, in each round.
+async fn call_costs(server: &Server, handles: &[Redlock]) -> [Vec<f64>; 2] {
     let mut guards = Vec::new();
     let mut visits = Vec::new();
     let mut standbys = JoinSet::new();
@@ -58,9 +66,15 @@ async fn call_costs(server: &Server, handles: &[Redlock]) -> [f64; 2] {
     }
     sleep(SETTLE).await;
 
-    let rounds = [(); 21].map(|()| [0, 1].map(|queue| replay(server, &visits[queue])));
+    let mut costs = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        for (rounds, visit) in costs.iter_mut().zip(&visits) {
+            rounds.push(replay(server, visit));
+        }
+        sleep(BETWEEN_ROUNDS).await;
+    }
     standbys.shutdown().await;
-    [0, 1].map(|queue| median(&rounds.map(|round| round[queue])))
+    costs
 }
 
 /// The two calls with which `visitor` joins and leaves the queue of a held lock, in RESP.
