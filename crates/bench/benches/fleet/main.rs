@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use usage::{Usage, connections};
+use usage::{Meter, Usage};
 
 const SIZES: [u32; 3] = [10, 100, 1_000];
 /// As long as the longest pause between a waiter's attempts.
@@ -74,13 +74,13 @@ struct Costs {
     contended_cycle: Usage,
 }
 
-/// The handles, and the servers that answer them.
-struct Clients<'a> {
-    servers: &'a [Server],
+/// The handles, and a meter on the servers that answer them.
+struct Clients {
+    meter: Meter,
     handles: Vec<Redlock>,
 }
 
-impl Clients<'_> {
+impl Clients {
     fn count(&self) -> u32 {
         self.handles.len().try_into().unwrap()
     }
@@ -95,7 +95,7 @@ impl Clients<'_> {
     }
 
     async fn watch(&self) -> Usage {
-        Usage::watch(self.servers, WINDOW).await
+        self.meter.watch(WINDOW).await
     }
 
     /// `unused` is the usage of the servers without any client.
@@ -103,7 +103,7 @@ impl Clients<'_> {
         let count = f64::from(self.count());
         sleep(SETTLE).await;
         let idle = self.watch().await;
-        let idle_connections = connections(self.servers) / count;
+        let idle_connections = self.meter.connections() / count;
 
         let extension = self.extensions(self.own_locks(), idle).await;
         let labelled = self.own_locks().map(|lock| lock.label(""));
@@ -198,7 +198,7 @@ impl Clients<'_> {
         sleep(WINDOW).await;
 
         let usage = self.watch().await.beyond(idle);
-        let connections = connections(self.servers) / f64::from(self.count());
+        let connections = self.meter.connections() / f64::from(self.count());
 
         assert!(leader.is_held());
         let watch = Stopwatch::start();
@@ -252,7 +252,7 @@ fn check_growth(small: &Costs, large: &Costs, report: &mut Report) {
 
 async fn run(urls: &[String], servers: &[Server], limits: &Limits, report: &mut Report) {
     let mut clients = Clients {
-        servers,
+        meter: Meter::connect(servers),
         handles: Vec::new(),
     };
     let unused = clients.watch().await;

@@ -1,8 +1,12 @@
 //! What servers spend, by their own counters in `INFO`.
 
-use quorumlock_masters::{Server, Stopwatch};
+use quorumlock_masters::{Server, Stopwatch, Wire};
+use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
+
+/// Only a server that hangs takes this long to answer.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Amounts for one second, or for one operation.
 #[derive(Clone, Copy, Default)]
@@ -19,29 +23,14 @@ pub(crate) struct Usage {
 
 impl Usage {
     /// The totals since the server's start.
-    fn total(server: &Server) -> Self {
-        let info = info(server);
+    fn total(info: &str) -> Self {
         Self {
-            commands: field(&info, "total_commands_processed"),
-            cpu_micros: cpu_micros_in(&info),
-            received: field(&info, "total_net_input_bytes"),
-            sent: field(&info, "total_net_output_bytes"),
-            written: field(&info, "aof_current_size"),
+            commands: field(info, "total_commands_processed"),
+            cpu_micros: cpu_micros_in(info),
+            received: field(info, "total_net_input_bytes"),
+            sent: field(info, "total_net_output_bytes"),
+            written: field(info, "aof_current_size"),
         }
-    }
-
-    /// The usage per second during the next `window`. Each amount is that of the busiest server.
-    pub(crate) async fn watch(servers: &[Server], window: Duration) -> Self {
-        let before = Vec::from_iter(servers.iter().map(Self::total));
-        let watch = Stopwatch::start();
-        tokio::time::sleep(window).await;
-        let seconds = watch.elapsed().as_secs_f64();
-
-        let mut busiest = Self::default();
-        for (server, before) in servers.iter().zip(before) {
-            busiest = busiest.combine(Self::total(server).beyond(before), f64::max);
-        }
-        busiest.per(seconds)
     }
 
     /// What this usage adds to `baseline`. Noise cannot make it negative.
@@ -74,23 +63,54 @@ impl fmt::Display for Usage {
     }
 }
 
-/// The most clients that one of the servers has, without the one that asks.
-pub(crate) fn connections(servers: &[Server]) -> f64 {
-    let others = |server| field(&info(server), "connected_clients") - 1.0;
-    servers.iter().map(others).fold(0.0, f64::max)
+/// Reads the counters of some servers.
+///
+/// It connects before the load begins, since a new connection would queue behind those of the handles.
+pub(crate) struct Meter {
+    wires: RefCell<Vec<Wire>>,
+}
+
+impl Meter {
+    pub(crate) fn connect(servers: &[Server]) -> Self {
+        let connect = |server: &Server| Wire::connect(server.address(), REPLY_TIMEOUT).unwrap();
+        Self {
+            wires: RefCell::new(servers.iter().map(connect).collect()),
+        }
+    }
+
+    /// The usage per second during the next `window`. Each amount is that of the busiest server.
+    pub(crate) async fn watch(&self, window: Duration) -> Usage {
+        let before = self.read(Usage::total);
+        let watch = Stopwatch::start();
+        tokio::time::sleep(window).await;
+        let seconds = watch.elapsed().as_secs_f64();
+
+        let mut busiest = Usage::default();
+        for (after, before) in self.read(Usage::total).into_iter().zip(before) {
+            busiest = busiest.combine(after.beyond(before), f64::max);
+        }
+        busiest.per(seconds)
+    }
+
+    /// The most clients that one of the servers has, without this meter.
+    pub(crate) fn connections(&self) -> f64 {
+        let others = self.read(|info| field(info, "connected_clients") - 1.0);
+        others.into_iter().fold(0.0, f64::max)
+    }
+
+    fn read<T>(&self, parse: impl Fn(&str) -> T) -> Vec<T> {
+        let ask = |wire: &mut Wire| parse(&wire.call(&["INFO"]).unwrap().text());
+        self.wires.borrow_mut().iter_mut().map(ask).collect()
+    }
 }
 
 /// The server's CPU time since its start.
 pub(crate) fn cpu_micros(server: &Server) -> f64 {
-    cpu_micros_in(&info(server))
+    cpu_micros_in(&server.command(&["INFO"]).unwrap().text())
 }
 
 fn cpu_micros_in(info: &str) -> f64 {
     1e6 * (field(info, "used_cpu_sys") + field(info, "used_cpu_user"))
-}
-
-fn info(server: &Server) -> String {
-    server.command(&["INFO"]).unwrap().text()
 }
 
 fn field(info: &str, name: &str) -> f64 {
