@@ -1,7 +1,7 @@
 //! Flags, variables, exit codes and JSON fields. Additions pass; anything that is missing fails.
 
 use super::Release;
-use crate::support::{bare, output, words};
+use crate::support::{JobOutput, Running, bare, output, run, words};
 use quorumlock_masters::{Fleet, Group, Postgres};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -149,6 +149,18 @@ fn observe(binary: fn() -> Command, url: &str, script: &str) -> BTreeSet<String>
     found
 }
 
+/// Collects the fields of PostgreSQL's list of locks, while one is held.
+fn observe_list(binary: fn() -> Command, url: &str) -> BTreeSet<String> {
+    let folder = tempfile::tempdir().unwrap();
+    let job = JobOutput::new(folder.path(), "holder");
+    let mut command = binary();
+    command.env("QUORUMLOCK_MASTERS", url);
+
+    let _holder = Running::start(command, run("listed", &job.script("echo up; sleep 100")));
+    job.expect("up");
+    observe(binary, url, "pg-list status")
+}
+
 const LOCKING: &str = "
     acquire acquire k --ttl 60s --fenced
     held acquire k --ttl 60s --no-wait
@@ -257,6 +269,7 @@ fn released_variables_exit_codes_and_json_fields_are_unchanged() {
             database.url(),
             "pg-run run k --fenced -- true\npg-status status k",
         ));
+        found.extend(observe_list(binary, database.url()));
         found
     });
     assert!(gone.is_empty(), "{gone:#?}");
