@@ -142,9 +142,12 @@ impl Master {
     }
 
     /// The server mode, unless it is standalone or what the URL asks for.
+    ///
+    /// A Cluster node has a role. Envoy claims that mode without one, even in front of a single
+    /// server, so the probe for shards judges it.
     pub(super) fn wrong_mode<'a>(&self, info: &'a Info) -> Option<&'a str> {
         info.mode().filter(|mode| match *mode {
-            "cluster" => self.topology != Topology::Cluster,
+            "cluster" => self.topology != Topology::Cluster && info.get("role").is_some(),
             mode => mode != "standalone",
         })
     }
