@@ -8,6 +8,15 @@ import threading
 import zlib
 
 OWN_INFO = b"# Proxy\r\nRedisMode:proxy\r\n"
+ENVOY_HELLO = (
+    b"*14\r\n$6\r\nserver\r\n$17\r\nenvoy-redis-proxy\r\n$7\r\nversion\r\n$5\r\n6.0.0\r\n"
+    b"$5\r\nproto\r\n:2\r\n$2\r\nid\r\n:0\r\n$4\r\nmode\r\n$10\r\nstandalone\r\n"
+    b"$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0\r\n"
+)
+
+
+def bulk(text):
+    return b"$%d\r\n%s\r\n" % (len(text), text)
 
 
 def read(stream):
@@ -24,11 +33,21 @@ def read(stream):
     return line + b"".join(raw for raw, _ in items), [value for _, value in items]
 
 
+def as_envoy_info(reply):
+    """Envoy passes on a shard's error. Otherwise it claims to be a Cluster, and has no role."""
+    if reply.startswith(b"-"):
+        return reply
+    text = reply.split(b"\r\n", 1)[1][:-2]
+    text = re.sub(rb"(?s)# Replication.*?(?=# |\Z)", b"", text)
+    text = re.sub(rb"(redis|server)_mode:standalone", b"redis_mode:cluster", text)
+    return bulk(text.replace(b"cluster_enabled:0", b"cluster_enabled:1"))
+
+
 class Router(socketserver.ThreadingTCPServer):
     """`info` says how it answers INFO.
 
-    That is "own" (Predixy), "server" (Envoy: that section of the first shard), "error", or "all"
-    (as the first shard does).
+    That is "own" (Predixy), "envoy" (as Envoy 1.40 does, which also has a HELLO), "error", or
+    "all" (as the first shard does).
     """
 
     daemon_threads = True
@@ -63,11 +82,14 @@ class Session(socketserver.StreamRequestHandler):
 
     def answer(self, raw, words):
         command, info = words[0].upper(), self.server.info
+        if (command, info) == (b"HELLO", "envoy"):
+            return b"-NOPROTO unsupported protocol version\r\n" if words[1:] else ENVOY_HELLO
         if command in (b"HELLO", b"SUBSCRIBE") or (command, info) == (b"INFO", "error"):
             return b"-ERR unknown command '%s'\r\n" % command
-        if command == b"INFO" and info != "all" and (info == "own" or words[1:] != [b"server"]):
-            text = OWN_INFO if info == "own" else b""
-            return b"$%d\r\n%s\r\n" % (len(text), text)
+        if (command, info) == (b"INFO", "own"):
+            return bulk(OWN_INFO)
+        if (command, info) == (b"INFO", "envoy"):
+            return as_envoy_info(self.forward(0, raw))
         if command == b"SCRIPT":
             replies = [self.forward(shard, raw) for shard in range(len(self.links))]
             return replies[0]

@@ -14,7 +14,7 @@ from quorumlock.compat import _judge, _server
 from router import Router
 from test_compat_faults import acl, name, site  # noqa: F401
 
-PROXIES = {"own INFO": (1, "own"), "no INFO": (1, "error"), "sharded": (3, "server")}
+PROXIES = {"own INFO": (1, "own"), "no INFO": (1, "error"), "sharded": (3, "envoy")}
 
 
 @contextlib.contextmanager
@@ -41,7 +41,7 @@ def test_locks_are_granted_with_one_warning(proxy, mode, monkeypatch, caplog):
 
 
 def test_shards_are_not_taken_for_restarts():
-    with behind(3, "server") as (router, client):
+    with behind(3, "envoy") as (router, client):
         keys = sorted((b"k%d" % number for number in range(12)), key=router.shard_of)
         for key in keys * 2:
             with client.lock(key, timeout=30, blocking=False) as lock:
@@ -61,7 +61,7 @@ def test_watchdog_extends_many_locks_on_each_shard(mode, monkeypatch):
             await asyncio.gather(*(lock.release() for lock in locks))
 
     monkeypatch.setenv("QUORUMLOCK_RESTARTS", mode)
-    with behind(3, "server") as (router, _):
+    with behind(3, "envoy") as (router, _):
         asyncio.run(main(router.port))
 
 

@@ -17,12 +17,18 @@ from router import Router, Session
 
 NAMES = [f"k{number}" for number in range(40)]
 TAGGED = "{locks}:"
-each_info = pytest.mark.parametrize("info", ["own", "server", "error"])
+# How the proxy answers INFO, and any ACL rule of its shards. `-@dangerous` forbids INFO.
+PROXIES = [f"{info}{rule}" for info in ["own", "envoy", "error"] for rule in ["", " -@dangerous"]]
+each_info = pytest.mark.parametrize("info", PROXIES)
 
 
 @contextlib.contextmanager
 def proxy(info, count=3):
-    with servers.masters(count) as shards, Router([s.port for s in shards], info) as router:
+    answers, *rules = info.split()
+    with servers.masters(count) as shards, Router([s.port for s in shards], answers) as router:
+        for shard in shards:
+            with redis.Redis(port=shard.port) as direct:
+                direct.execute_command("ACL SETUSER default", *rules)
         yield router
 
 
@@ -140,25 +146,40 @@ def test_sets_need_one_shard_and_warn_once_without_a_tag(info, shards, prefix, c
     assert [TAGGED in warning for warning in warnings_in(caplog)] == ([] if prefix else [True])
 
 
+@pytest.mark.parametrize("product", [b"dragonfly", b"upstash"])
+def test_a_server_without_a_run_id_is_known_by_its_version(product, monkeypatch, caplog):
+    info = b"# Server\r\nredis_version:7.4.0\r\n%s_version:1\r\nredis_mode:standalone\r\n"
+    monkeypatch.setattr("router.OWN_INFO", info % product)
+    with proxy("own", 1) as router, client_of(router) as ours, holding(ours, [["a", "b"]]):
+        pass
+    assert warnings_in(caplog) == []
+
+
 def examine(command, router, *options):
     """Returns the exit status of `doctor` and its findings on shards. It must leave no key."""
     words = [command, "doctor", "--json", "--masters", url_of(router), "--timeout", "20s", *options]
     result = subprocess.run(words, capture_output=True, check=False)
     for port in router.shards:
         with redis.Redis(port=port) as shard:
-            assert shard.keys("*doctor*") == []
+            assert list(shard.scan_iter("*doctor*")) == []
 
     findings = json.loads(result.stdout)["findings"]
     return result.returncode, [finding for finding in findings if finding["check"] == "shards"]
 
 
-@pytest.mark.parametrize("info", ["own", "server", "error", "all"])
+@pytest.mark.parametrize("info", [*PROXIES, "all"])
 def test_doctor_finds_shards_unless_the_prefix_has_a_tag(command, router):
     status, [finding] = examine(command, router)
     assert (status, finding["level"]) == (1, "danger")
     assert TAGGED in finding["mend"]
 
-    assert examine(command, router, "--prefix", TAGGED)[1] == []
+    assert examine(command, router, "--prefix", TAGGED) == (0, [])
+
+
+@each_info
+def test_doctor_accepts_a_proxy_with_one_shard(command, info):
+    with proxy(info, 1) as router:
+        assert examine(command, router) == (0, [])
 
 
 def evict(shard):

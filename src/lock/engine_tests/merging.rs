@@ -3,8 +3,11 @@
 use super::{secs, together};
 use crate::quorum::MAX_READERS;
 use crate::{ErrorKind, FaultKind, Guard, Lock, Redlock, Released};
-use quorumlock_masters::{Flavour, Server, eventually};
+use quorumlock_masters::{Flavour, Relay, Request, Server, eventually};
+use std::net::SocketAddr;
 use std::ops::Range;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 const EACH: usize = 8;
 
@@ -22,9 +25,14 @@ impl Fixture {
 
     /// The client may use every command, and then gets these further ACL `rules`.
     async fn on(server: Server, rules: &[&str]) -> Self {
+        Self::at(server.address(), server, rules).await
+    }
+
+    /// As [`on`](Self::on), for a server that the client reaches at `address`.
+    async fn at(address: SocketAddr, server: Server, rules: &[&str]) -> Self {
         let user = ["ACL", "SETUSER", "worker", "on", ">secret", "+@all"];
         server.command(&[&user, rules].concat()).unwrap();
-        let url = format!("redis://worker:secret@{}", server.address());
+        let url = format!("redis://worker:secret@{address}");
         let builder = Redlock::builder().master(url).attempt_timeout(secs(20));
         let redlock = builder.connect().await.unwrap();
         Self { server, redlock }
@@ -215,34 +223,82 @@ async fn a_script_serves_few_readers() {
     assert!((2..EACH).contains(&evals), "{evals}");
 }
 
-#[tokio::test]
-async fn a_server_gets_merged_scripts_even_if_its_acl_forbids_info() {
-    for rules in [&["allkeys"][..], &["allkeys", "-info"]] {
-        let fixture = Fixture::on(Server::start(), rules).await;
-        let acquire = |name: usize| fixture.redlock.lock(name.to_string()).fenced();
-        let lock_each = async |names: Range<usize>| {
-            let attempts = names.map(|name| acquire(name).try_acquire());
-            let guards = together(&fixture.redlock, attempts).await;
-            Vec::from_iter(guards.into_iter().map(Result::unwrap))
-        };
+/// An address of `server` at which a client must fall back to RESP2.
+async fn without_resp3(server: SocketAddr) -> SocketAddr {
+    let serve = move |mut client: TcpStream| async move {
+        let mut first = [0; 1_024];
+        let length = client.read(&mut first).await?;
+        if String::from_utf8_lossy(&first[..length]).contains("HELLO") {
+            let refusal = b"-NOPROTO unsupported protocol version\r\n";
+            return client.write_all(refusal).await;
+        }
 
-        // The first lock also waits for the server's admission, which takes scripts of its own.
-        let _first = lock_each(0..1).await;
-        fixture.take_evals();
-        let _others = lock_each(1..41).await;
-        let evals = fixture.take_evals();
-        assert!((1..EACH).contains(&evals), "{rules:?}: {evals}");
+        let mut server = TcpStream::connect(server).await?;
+        server.write_all(&first[..length]).await?;
+        let copying = tokio::io::copy_bidirectional(&mut client, &mut server);
+        copying.await.map(drop)
+    };
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(serve(client));
+        }
+    });
+    address
+}
+
+/// Servers that answer `INFO`, forbid it and do not know it, each with the ACL rules for its client.
+fn servers_with_and_without_info() -> [(Server, &'static [&'static str]); 3] {
+    let renamed = Server::builder().args(["--rename-command", "INFO", ""]);
+    [
+        (Server::start(), &["allkeys"]),
+        (Server::start(), &["allkeys", "-@dangerous"]),
+        (renamed.start().unwrap(), &["allkeys"]),
+    ]
+}
+
+#[tokio::test]
+async fn a_server_gets_merged_scripts_even_without_info() {
+    for protocol in [2, 3] {
+        for (case, (server, rules)) in servers_with_and_without_info().into_iter().enumerate() {
+            let relay = Relay::to(server.address());
+            let address = match protocol {
+                2 => without_resp3(relay.address()).await,
+                _ => relay.address(),
+            };
+            let fixture = Fixture::at(address, server, rules).await;
+            let acquire = |name: usize| fixture.redlock.lock(name.to_string()).fenced();
+            let lock_each = async |names: Range<usize>| {
+                let attempts = names.map(|name| acquire(name).try_acquire());
+                let guards = together(&fixture.redlock, attempts).await;
+                Vec::from_iter(guards.into_iter().map(Result::unwrap))
+            };
+
+            // The first lock also waits for the server's admission, which takes scripts of its own.
+            let _first = lock_each(0..1).await;
+            let before = relay.log_of("EVAL").len();
+            let _others = lock_each(1..41).await;
+            let evals = relay.log_of("EVAL").len() - before;
+            assert!((1..EACH).contains(&evals), "RESP{protocol} {case}: {evals}");
+
+            // Only a server without INFO is asked for its name, and no ACL denies that.
+            let is_bare = |hello: &&Request| hello.args.len() == 1;
+            let greetings = relay.log_of("HELLO").iter().filter(is_bare).count();
+            assert_eq!(greetings > 0, case > 0, "RESP{protocol} {case}");
+            assert!(!fixture.command(&["ACL", "LOG"]).contains("hello"));
+        }
     }
 }
 
 #[tokio::test]
-async fn sets_get_one_warning_only_where_info_leaves_room_for_a_proxy() {
-    let renamed = Server::builder().args(["--rename-command", "INFO", ""]);
-    for (server, rules, expected) in [
-        (Server::start(), &["allkeys"][..], 0),
-        (Server::start(), &["allkeys", "-info"], 0),
-        (renamed.start().unwrap(), &["allkeys"], 1),
-    ] {
+async fn sets_get_one_warning_only_where_the_peer_may_be_a_proxy() {
+    let renamed = ["INFO", "HELLO"].map(|command| ["--rename-command", command, ""]);
+    let anonymous = Server::builder().args(renamed.concat()).start().unwrap();
+    let named = servers_with_and_without_info().map(|(server, rules)| (server, rules, 0));
+
+    for (server, rules, expected) in named.into_iter().chain([(anonymous, &["allkeys"][..], 1)]) {
         let fixture = Fixture::on(server, rules).await;
         let warnings_for = async |names: [&str; 2]| {
             let _guard = fixture.redlock.lock_all(names).try_acquire().await.unwrap();

@@ -25,7 +25,7 @@ pub(crate) struct Identity {
     pub(crate) replica_of: Option<String>,
     /// Product and version, as `redis 7.0.15`.
     pub(crate) version: Option<String>,
-    /// Whether `INFO` left open that this is a proxy and not the server itself.
+    /// Whether it has not named itself as a server, and so may be a proxy.
     pub(crate) may_be_proxy: bool,
     too_old: bool,
 }
@@ -197,16 +197,17 @@ async fn identify(
     .await?;
     let replication = info_section(connection, b"replication").await?;
 
-    // Predixy answers INFO itself, and Envoy leaves out the role. Neither has an ACL to forbid it.
-    let is_forbidden = server.is_none() || replication.is_none();
+    let has_info = server.is_some() && replication.is_some();
     let server = server.unwrap_or_default();
     let replication = replication.unwrap_or_default();
-    let describes_a_server =
-        field_text(&server, "run_id").is_some() && field_text(&replication, "role").is_some();
+
+    // A refusal of INFO is no evidence, since Envoy passes on that of its shards.
+    let is_server = describes_a_server(&server, &replication)
+        || !has_info && greets_as_server(connection).await?;
 
     let mut identity = Identity {
         run_id: field(&server, "run_id"),
-        may_be_proxy: !describes_a_server && !is_forbidden,
+        may_be_proxy: !is_server,
         ..Identity::default()
     };
     if field(&replication, "role").as_deref() == Some("slave") {
@@ -224,7 +225,31 @@ async fn identify(
     Ok(identity)
 }
 
-/// A section of `INFO`; `None` if the ACL forbids it, and empty if the command is unknown.
+/// Whether these sections of `INFO` are a server's own.
+///
+/// Predixy answers with a text of its own, and Envoy leaves out the role. Dragonfly and Upstash have
+/// no `run_id`, but name themselves.
+fn describes_a_server(server: &str, replication: &str) -> bool {
+    let has = |section, name| field_text(section, name).is_some();
+
+    has(server, "run_id") && has(replication, "role")
+        || has(server, "dragonfly_version")
+        || has(server, "upstash_version")
+}
+
+/// Whether the peer names itself as Redis or Valkey. An error reply means that it has not.
+///
+/// No ACL forbids `HELLO`, and without a version it leaves the protocol as it is.
+async fn greets_as_server(connection: &mut MultiplexedConnection) -> Result<bool, Fault> {
+    let greeting = connection.send_packed_command(&ask(&[b"HELLO"])).await?;
+    let is = |value: &Value, text: &[u8]| matches!(value, Value::BulkString(it) if it == text);
+
+    let mut fields = greeting.as_map_iter().into_iter().flatten();
+    let product = fields.find_map(|(name, value)| is(name, b"server").then_some(value));
+    Ok(product.is_some_and(|product| is(product, b"redis") || is(product, b"valkey")))
+}
+
+/// A section of `INFO`; `None` if the command is forbidden or unknown.
 async fn info_section(
     connection: &mut MultiplexedConnection,
     name: &[u8],
@@ -237,8 +262,9 @@ async fn info_section(
             "invalid reply to INFO",
         )),
         // Forbidden or unknown: a managed service may hide it, and the lock works without.
-        Err(fault) if fault.kind() == FaultKind::NoPermission => Ok(None),
-        Err(fault) if fault.kind() == FaultKind::Server => Ok(Some(String::new())),
+        Err(fault) if matches!(fault.kind(), FaultKind::NoPermission | FaultKind::Server) => {
+            Ok(None)
+        }
         // Loading or busy: retry later, since it could not vote yet anyway.
         Err(fault) => Err(fault),
     }
