@@ -3,7 +3,7 @@
 mod attempt;
 
 use super::callers::{Caller, Pending};
-use super::fault::{is_permanent, with_timeout};
+use super::fault::with_timeout;
 use super::guard::Guard;
 use super::key::{Key, LABEL_PREFIX, LockId, ServerKey};
 use super::periods::Lookups;
@@ -197,7 +197,7 @@ impl<'a> Acquisition<'a> {
             }
             return Err(error);
         }
-        if !ends_the_wait(&answer) {
+        if !self.ends_the_wait(&answer) {
             let warning = warn_of_nested_read(self.request, self.key.id, answer.clone());
             let result = tokio::select! {
                 biased;
@@ -209,7 +209,7 @@ impl<'a> Acquisition<'a> {
                 Err(answer) => answer,
             };
         }
-        let (waited, is_final) = (self.waited(), ends_the_wait(&answer));
+        let (waited, is_final) = (self.waited(), self.ends_the_wait(&answer));
         let error = self.explain(answer).await;
         Err(if is_final {
             error
@@ -262,7 +262,7 @@ impl<'a> Acquisition<'a> {
                     entry.publish((clock::now(), Answer::Denied));
                     return Ok(guard);
                 }
-                Err(answer) if ends_the_wait(&answer) => return Err(answer),
+                Err(answer) if self.ends_the_wait(&answer) => return Err(answer),
                 Err(Answer::Failed(fault)) if self.says_less(&fault, &last, had_time) => {}
                 Err(answer @ (Answer::Denied | Answer::Failed(_))) => {
                     entry.publish((clock::now(), answer.clone()));
@@ -350,13 +350,17 @@ impl<'a> Acquisition<'a> {
             Err(Answer::Denied) => turn.publish((sent, Answer::Denied)),
             // The other failures depend on this request's options.
             Err(answer @ Answer::Failed(fault))
-                if !self.is_cut_short(fault) && !is_permanent(fault) =>
+                if !self.is_cut_short(fault) && !pool.judge(fault).is_permanent =>
             {
                 turn.publish((clock::now(), answer.clone()));
             }
             Err(_) => {}
         }
         result
+    }
+
+    fn ends_the_wait(&self, answer: &Answer) -> bool {
+        matches!(answer, Answer::Failed(fault) if self.pool.judge(fault).is_permanent)
     }
 
     fn is_cut_short(&self, fault: &Fault) -> bool {
@@ -569,8 +573,4 @@ async fn warn_of_nested_read(request: &Request, id: LockId, first: Answer) -> In
             return pending().await;
         }
     }
-}
-
-fn ends_the_wait(answer: &Answer) -> bool {
-    matches!(answer, Answer::Failed(fault) if is_permanent(fault))
 }

@@ -167,17 +167,28 @@ pub(super) fn bad_setting(detail: String) -> Fault {
     Fault::with_detail(FaultKind::BadSetting, detail)
 }
 
-pub(super) fn error_kind(fault: &Fault) -> ErrorKind {
-    use FaultKind::{BadSetting, Pooled, Replica, TooOld};
-    match fault.kind() {
-        Replica | TooOld | Pooled | BadSetting => ErrorKind::BadConfiguration,
-        _ => ErrorKind::Unreachable,
-    }
+/// What a fault means for a request.
+#[derive(Clone, Copy)]
+pub(super) struct Consequence {
+    pub(super) kind: ErrorKind,
+    /// Retrying is pointless.
+    pub(super) is_permanent: bool,
 }
 
-/// Whether retrying is pointless.
-pub(super) fn is_permanent(fault: &Fault) -> bool {
-    fault.kind() == FaultKind::Replica || fault.kind().error_class() == ErrorClass::Permanent
+/// Judges `fault` for a handle that `knows_primary` if it has ever had a session.
+///
+/// A standby in the place of such a primary is part of a failover. Otherwise the URL is wrong.
+pub(super) fn consequence(fault: &Fault, knows_primary: bool) -> Consequence {
+    use FaultKind::{BadSetting, Pooled, Replica, TooOld};
+    let (kind, is_permanent) = match fault.kind() {
+        Replica if knows_primary => (ErrorKind::Unreachable, false),
+        Replica | TooOld | Pooled | BadSetting => (ErrorKind::BadConfiguration, true),
+        other => (
+            ErrorKind::Unreachable,
+            other.error_class() == ErrorClass::Permanent,
+        ),
+    };
+    Consequence { kind, is_permanent }
 }
 
 /// Not an `async fn`, whose future would contain `work` twice and be copied in each lock's cycle.

@@ -6,7 +6,7 @@
 //! Invariant: a listed name, under the handle's prefix, maps to the listed key.
 
 use super::Locks;
-use super::fault::{error_kind, from_postgres};
+use super::fault::from_postgres;
 use super::key::{Key, LockId, name_in_label};
 use super::session::{ADVISORY_LOCKS, Holder, Session};
 use crate::answer::{Answer, MasterAnswer};
@@ -63,7 +63,7 @@ pub async fn list_locks(locks: &Locks) -> Result<Listing, Error> {
         Ok((read_sessions(&session).await?, quarantine))
     };
     let (sessions, quarantine) = pool.inspect(read).await.map_err(|fault| {
-        let kind = error_kind(&fault);
+        let kind = pool.judge(&fault).kind;
         Error::of_server(
             kind,
             MasterAnswer::lone(&pool.address, Answer::Failed(fault)),

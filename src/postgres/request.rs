@@ -123,8 +123,9 @@ impl Lock {
     /// - [`Held`](crate::ErrorKind::Held): the wait is zero and the lock is taken.
     /// - [`Unreachable`](crate::ErrorKind::Unreachable): the server rejects the login, database or
     ///   statement; or the wait is zero and the server cannot be reached.
-    /// - [`BadConfiguration`](crate::ErrorKind::BadConfiguration): a standby, a pooler, or a server
-    ///   older than PostgreSQL 13.
+    /// - [`BadConfiguration`](crate::ErrorKind::BadConfiguration): a pooler, a server older than
+    ///   PostgreSQL 13, or a standby. If the handle has reached a primary before, a standby is an
+    ///   outage instead, and the wait goes on.
     /// - [`BadInput`](crate::ErrorKind::BadInput): an invalid name or TTL.
     /// - [`Closed`](crate::ErrorKind::Closed): the handle was closed.
     ///

@@ -9,6 +9,7 @@
 )]
 
 mod barriers;
+mod failover;
 mod hardened;
 #[cfg(feature = "tls")]
 mod libpq;

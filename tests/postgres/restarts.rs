@@ -7,12 +7,14 @@ use quorumlock::{Answer, FaultKind};
 use quorumlock_masters::{Postgres, Stopwatch};
 
 /// The maximum TTL, in seconds.
-const MAX_TTL_SECS: u64 = 3;
+pub(crate) const MAX_TTL_SECS: u64 = 3;
 
 /// A server that is configured as `docs/postgres.md` says, and whose data directory is older than
 /// the maximum TTL. A newer one is not quarantined.
-async fn old_server() -> Postgres {
-    let server = Postgres::start();
+pub(crate) async fn old_server() -> Postgres {
+    // With a lower level, it could not restart as a standby.
+    let server = Postgres::builder().setting("wal_level", "replica");
+    let server = server.start().unwrap();
     let page = include_str!("../../docs/postgres.md");
     let sql = page
         .split("```")
