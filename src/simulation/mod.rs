@@ -21,6 +21,7 @@ mod plan;
 mod procedures;
 mod races;
 mod recoveries;
+mod refusals;
 mod regressions;
 mod rivals;
 mod search;

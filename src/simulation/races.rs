@@ -34,7 +34,7 @@ pub(super) fn run_with(plan: &Plan, events: impl AsyncFnOnce(&World<'_>)) -> Rep
     report
 }
 
-fn passes_with(plan: &Plan, events: impl AsyncFnOnce(&World<'_>)) {
+pub(super) fn passes_with(plan: &Plan, events: impl AsyncFnOnce(&World<'_>)) {
     let violations = run_with(plan, events).violations;
     assert!(violations.is_empty(), "{violations:?}");
 }

@@ -60,6 +60,8 @@ queries! {
     Drain = drain(limit: Duration) -> PendingCleanup;
     /// Reads each `(master, key)` of `targets`. Returns by `deadline`.
     Read = read(targets: Vec<(usize, Key)>, timeout: Duration, deadline: Moment) -> Vec<Entry>;
+    /// As `read`, but by master, and without those that answer more than `grace` after the first.
+    ReadPromptly = read_promptly(targets: Vec<(usize, Key)>, timeout: Duration, grace: Duration, deadline: Moment) -> Vec<(usize, Vec<KeyState>)>;
     /// Reads all `keys` on the first quorum of masters to answer, or on fewer if `timeout` passes.
     ReadOnQuorum = read_on_quorum(keys: Keys, timeout: Duration) -> Vec<Vec<KeyState>>;
     /// Returns, per master, the indexes of the `keys` that exist.

@@ -2,10 +2,13 @@
 
 use super::TaskContext;
 use crate::engine::client::{Command, Replay};
+use crate::engine::shared::until;
 use crate::master::commands::{entry, parse};
 use crate::master::{Entry, Fault, FaultKind, Key, KeyState, Keys, Script};
 use crate::quorum::{MAX_TIMEOUT, Members, Moment};
 use crate::sys::clock;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use redis::{Cmd, Value};
 use std::time::Duration;
 use std::vec;
@@ -75,6 +78,35 @@ pub(super) async fn read(
         entry::parse(results[*master].as_mut().map_err(|fault| fault.clone())?)
     };
     targets.iter().map(next).collect()
+}
+
+/// As [`read`], but by master, and without those that answer more than `grace` after the first.
+///
+/// The `targets` of one master must be adjacent.
+pub(super) async fn read_promptly(
+    engine: &TaskContext,
+    targets: &[(usize, Key)],
+    timeout: Duration,
+    grace: Duration,
+    deadline: Moment,
+) -> Vec<(usize, Vec<KeyState>)> {
+    let read_on_master = async |targets: &[(usize, Key)]| {
+        let entries = read(engine, targets, timeout, deadline).await;
+        let states = Vec::from_iter(entries.into_iter().map(KeyState::of));
+        (targets[0].0, states)
+    };
+    let by_master = targets.chunk_by(|one, other| one.0 == other.0);
+    let mut reads = FuturesUnordered::from_iter(by_master.map(read_on_master));
+
+    let mut answers = Vec::new();
+    let mut end = Moment::MAX;
+    while let Some((master, states)) = until(end, reads.next()).await.flatten() {
+        if states.iter().all(|state| state.found().starts_grace()) {
+            end = end.min(clock::now().plus(grace));
+        }
+        answers.push((master, states));
+    }
+    answers
 }
 
 /// Returns, per master, the indexes of the `keys` that exist. Only `masters` are asked.

@@ -120,6 +120,7 @@ impl Tasks {
             Connected(grace) => tasks.engine.connected(grace),
             Drain(limit) => tasks.drain(limit),
             Read(targets, timeout, deadline) => inspect::read(&tasks.engine, &targets, timeout, deadline),
+            ReadPromptly(targets, timeout, grace, deadline) => inspect::read_promptly(&tasks.engine, &targets, timeout, grace, deadline),
             ReadOnQuorum(keys, timeout) => inspect::read_on_quorum(&tasks.engine, &keys, timeout),
             FindExisting(keys, masters) => inspect::find_existing(&tasks.engine, &keys, masters),
             FindHolder(key, slow, deadline) => holder::find_holder(&tasks.engine, &key, slow, deadline.min(tasks.engine.advisory_deadline())),

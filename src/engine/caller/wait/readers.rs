@@ -2,6 +2,7 @@
 //! finds readers. New readers are then refused, and wait for the mark to go as they would for a
 //! holder.
 
+use super::Obstacles;
 use super::writer_mark::WriterMark;
 use crate::engine::shared::Core;
 use crate::error::Blocker;
@@ -16,14 +17,14 @@ pub(super) struct WriterMarks<'a>(BTreeMap<Key, Option<WriterMark<'a>>>);
 
 impl<'a> WriterMarks<'a> {
     /// Takes in the `conflicts` of a refusal, and their values if they were read.
-    pub(super) fn handle_conflicts(&mut self, conflicts: &[(usize, Key)], found: &[KeyState]) {
+    pub(super) fn handle_conflicts(&mut self, conflicts: &[(usize, Key)], found: &Obstacles) {
         // A writer of several keys keeps no mark beyond the key that it waits for, in sorted order.
         // So it cannot deadlock with readers that lock in that order.
         if let Some(last) = conflicts.iter().map(|(_, key)| key).max() {
             self.0.retain(|key, _| key <= last);
         }
-        for ((_, key), state) in conflicts.iter().zip(found) {
-            if state.readers().is_some() {
+        for (master, key) in conflicts {
+            if found.get(master).and_then(KeyState::readers).is_some() {
                 self.0.entry(Arc::clone(key)).or_default();
             }
         }
@@ -46,10 +47,10 @@ impl<'a> WriterMarks<'a> {
 
 /// Names the cause of a refusal, if most of the locks `found` in its way are lists of readers or of
 /// waiting writers, which have the same format.
-pub(super) fn blocker(found: &[KeyState], is_reader: bool) -> Option<Blocker> {
+pub(super) fn blocker(found: &Obstacles, is_reader: bool) -> Option<Blocker> {
     let is_lock = |state: &&KeyState| matches!(state, KeyState::Held { .. });
-    let lists = || found.iter().filter_map(KeyState::live_readers);
-    if 2 * lists().count() <= found.iter().filter(is_lock).count() {
+    let lists = || found.values().filter_map(KeyState::live_readers);
+    if 2 * lists().count() <= found.values().filter(is_lock).count() {
         return None;
     }
     // Only a full list of readers is an obstacle to another reader.
