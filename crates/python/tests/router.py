@@ -5,6 +5,7 @@ import re
 import socket
 import socketserver
 import threading
+import time
 import zlib
 
 OWN_INFO = b"# Proxy\r\nRedisMode:proxy\r\n"
@@ -46,8 +47,8 @@ def as_envoy_info(reply):
 class Router(socketserver.ThreadingTCPServer):
     """`info` says how it answers INFO.
 
-    That is "own" (Predixy), "envoy" (as Envoy 1.40 does, which also has a HELLO), "error", or
-    "all" (as the first shard does).
+    That is "own" (Predixy), "envoy" (Envoy 1.40, with its HELLO and TIME too), "error", or "all"
+    (as the first shard does).
     """
 
     daemon_threads = True
@@ -90,6 +91,10 @@ class Session(socketserver.StreamRequestHandler):
             return bulk(OWN_INFO)
         if (command, info) == (b"INFO", "envoy"):
             return as_envoy_info(self.forward(0, raw))
+        if (command, info) == (b"TIME", "envoy"):
+            # Its microseconds count from the epoch, not from the last second.
+            micros = time.time_ns() // 1_000
+            return b"*2\r\n" + bulk(b"%d" % (micros // 1_000_000)) + bulk(b"%d" % micros)
         if command == b"SCRIPT":
             replies = [self.forward(shard, raw) for shard in range(len(self.links))]
             return replies[0]

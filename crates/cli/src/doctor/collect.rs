@@ -353,7 +353,14 @@ async fn read_clock(conn: &mut Connection) -> QueryResult<ClockReading> {
         return Err(unreadable());
     };
     let part = |index: usize| parts.get(index).and_then(number).ok_or_else(unreadable);
-    let server_time = Duration::from_secs(part(0)?).saturating_add(Duration::from_micros(part(1)?));
+
+    // Envoy answers from its own clock, and counts these from the epoch. That says nothing of a shard.
+    let fraction = Duration::from_micros(part(1)?);
+    if fraction >= Duration::from_secs(1) {
+        return Err(unreadable());
+    }
+
+    let server_time = Duration::from_secs(part(0)?).saturating_add(fraction);
     Ok(ClockReading {
         sent,
         answered,
