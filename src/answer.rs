@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub struct MasterAnswer {
     index: usize,
     address: Arc<str>,
-    answer: Answer,
+    pub(crate) answer: Answer,
     /// The conflicting resource, if the master denied an acquisition.
     pub(crate) in_the_way: Option<Arc<[u8]>>,
     /// What a forced release deleted or, if the answer is a failure, may have deleted.

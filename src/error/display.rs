@@ -164,6 +164,9 @@ impl Error {
                 Some(blocker) => write!(f, "{} is {blocker}", self.culprit()),
                 None => write!(f, "{} is held by another client", self.culprit()),
             },
+            ErrorKind::NotALock if matches!(self.0.cause, Cause::Text(_)) => {
+                write!(f, "the key of {name} is not a lock")
+            }
             // An administrative operation, such as a repair, has an empty list of resources.
             ErrorKind::Unreachable
                 if self.0.resources.as_ref().is_some_and(|all| all.len() == 0) =>

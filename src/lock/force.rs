@@ -5,8 +5,12 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::commands::entry::{Expiry, Removed};
 use crate::master::{Entry, Fault, FaultKind, Keys};
-use crate::quorum::Fence;
+use crate::quorum::{Fence, Members};
 use std::sync::Arc;
+
+/// The largest value that a forced release deletes. It must keep every master's copy in memory twice,
+/// and a process that runs out of memory after the delete loses the value.
+const MAX_VALUE_MIB: usize = 64;
 
 /// # Maintenance
 /// For operators and their tools. An application that only takes locks needs none of these.
@@ -21,13 +25,17 @@ impl Redlock {
     /// lock can have any value, with or without an expiry. [`MasterAnswer::removed_token`] returns
     /// the deleted value, also in the [answers of an error](Error::masters).
     ///
+    /// It reads the key first. A master that does not answer that read gets no delete, so its answer
+    /// is `Failed` and it keeps whatever it has. A large value may need a longer
+    /// [timeout](crate::Builder::attempt_timeout).
+    ///
     /// # Errors
     /// - [`ErrorKind::BadInput`]: an invalid resource name.
-    /// - [`ErrorKind::NotALock`]: a master has a value there that is not a string; nothing was deleted.
+    /// - [`ErrorKind::NotALock`]: a master has a value there that is not a string, or is larger than
+    ///   64 MiB; nothing was deleted.
     /// - [`ErrorKind::Unreachable`]: no quorum answered. Nothing was deleted if a group's replicas
-    ///   were already silent, or if no master answered the read that precedes the delete. A large value
-    ///   may need a longer [timeout](crate::Builder::attempt_timeout) for that read. Otherwise the key
-    ///   may be gone. The error's text says which.
+    ///   were already silent, or if no master answered the read. Otherwise the key may be gone. The
+    ///   error's text says which.
     ///
     /// # Cancel safety
     /// If the future is dropped, the key may still be deleted.
@@ -40,12 +48,22 @@ impl Redlock {
         let key = core.key_of(&resource)?;
         core.voters().await?;
 
-        // Read first, so that nothing is deleted if some master has a value that is not a string.
+        // Read first, so that nothing is deleted that could not be returned.
         let entries = core
             .read_value(Arc::clone(&key), self.read_timeout())
             .await?;
         let answer = |entry: Entry| entry.map_or_else(Answer::Failed, |_| Answer::Unanswered);
         let mut answers = core.label(entries.iter().cloned().map(answer).collect());
+
+        let error = |kind, answers| Error::of_masters(kind, Keys::One(resource), answers);
+        if let Some(cause) = describe_oversized(&answers, &entries) {
+            return Err(error(ErrorKind::NotALock, answers).because(&cause));
+        }
+
+        // Any other master would run the delete too, and its reply with the value would be just as late.
+        let answered: Members = (0..entries.len())
+            .filter(|&master| is_answered(&entries[master]))
+            .collect();
 
         let has_fault = |answers: &[MasterAnswer], kind| faults(answers).any(|fault| fault == kind);
         let has_quorum =
@@ -55,8 +73,7 @@ impl Redlock {
         let is_futile = has_fault(&answers, FaultKind::Unconfirmed) && !has_quorum(&answers);
         let outcome = if is_futile || has_fault(&answers, FaultKind::WrongType) {
             "nothing was deleted"
-        } else if !entries.iter().any(is_answered) {
-            // The delete would still run, and its reply with the value would be just as late.
+        } else if answered.is_empty() {
             match has_fault(&answers, FaultKind::Timeout) {
                 true => {
                     "nothing was deleted, because no master answered the read that precedes the \
@@ -66,13 +83,12 @@ impl Redlock {
             }
         } else {
             answers = core
-                .force_release(key, entries.iter().any(is_large))
+                .force_release(key, answered, entries.iter().any(is_large))
                 .await?;
-            keep_unconfirmed(&mut answers, entries);
+            merge_first_read(&mut answers, entries);
             "the key may be gone on any master that the delete has reached"
         };
 
-        let error = |kind, answers| Error::of_masters(kind, Keys::One(resource), answers);
         if has_fault(&answers, FaultKind::WrongType) {
             Err(error(ErrorKind::NotALock, answers))
         } else if has_quorum(&answers) {
@@ -111,23 +127,48 @@ fn is_large(entry: &Entry) -> bool {
     matches!(entry, Ok(Some((value, _))) if value.len() > 16 * 1_024)
 }
 
+/// Names the first master whose value exceeds the limit.
+fn describe_oversized(answers: &[MasterAnswer], entries: &[Entry]) -> Option<String> {
+    answers.iter().zip(entries).find_map(|(master, entry)| {
+        let (value, _) = entry.as_ref().ok()?.as_ref()?;
+        (value.len() > MAX_VALUE_MIB << 20).then(|| {
+            format!(
+                "its value on master {} ({}) has {} bytes, and a forced release deletes at most \
+                 {MAX_VALUE_MIB} MiB; nothing was deleted",
+                master.index() + 1,
+                master.address(),
+                value.len()
+            )
+        })
+    })
+}
+
 /// An error reply is an answer too: a user may be allowed to delete what it cannot read in full.
 fn is_answered(entry: &Entry) -> bool {
     entry.as_ref().err().is_none_or(Fault::is_server_answer)
 }
 
-/// A master whose reply was lost may have deleted its value, so the earlier read may be the only copy.
-fn keep_unconfirmed(answers: &mut [MasterAnswer], entries: Vec<Entry>) {
+/// Completes the answers to the delete where only the first read says anything.
+fn merge_first_read(answers: &mut [MasterAnswer], entries: Vec<Entry>) {
     for (master, entry) in answers.iter_mut().zip(entries) {
-        if let Answer::Failed(fault) = master.answer()
-            && !fault.is_server_answer()
-            && let Ok(Some((value, ttl))) = entry
-        {
-            master.removed = Some(Arc::new(Removed {
-                value,
-                expiry: ttl.map_or(Expiry::Never, Expiry::After),
-                holder: None,
-            }));
+        let is_reply_lost =
+            matches!(master.answer(), Answer::Failed(fault) if !fault.is_server_answer());
+        let was_asked = is_answered(&entry);
+
+        match entry {
+            Err(fault) if !was_asked => {
+                let fault = fault.followed_by("its key is unknown, so it got no delete");
+                master.answer = Answer::Failed(fault);
+            }
+            // It may have deleted its value, so the first read may be the only copy.
+            Ok(Some((value, ttl))) if is_reply_lost => {
+                master.removed = Some(Arc::new(Removed {
+                    value,
+                    expiry: ttl.map_or(Expiry::Never, Expiry::After),
+                    holder: None,
+                }));
+            }
+            _ => {}
         }
     }
 }

@@ -99,7 +99,7 @@ fn tokens_jump_when_replicas_is_added_to_the_url_after_a_loss() {
 
 /// The operator's requests arrive, but the replies are late: first those of all masters, then of one.
 #[test]
-fn a_forced_release_deletes_nothing_until_a_master_answers() {
+fn a_forced_release_deletes_only_on_masters_that_answer() {
     let mut plan = plan(vec![client(Exclusive, 5_000, 20); 2], Vec::new());
     let operator = Some(plan.operator() + 1);
     let late = |master, from| {
@@ -131,6 +131,9 @@ fn a_forced_release_deletes_nothing_until_a_master_answers() {
         );
         let answers = redlock.force_release("data").await.unwrap();
         assert_eq!(answers[1].removed_token(), Some(&b"3 pears"[..]));
-        assert_eq!(on_each(&["GET", "data"]), vec![Value::Nil; 3]);
+        assert_eq!(
+            on_each(&["GET", "data"]),
+            [Value::BulkString(b"3 pears".into()), Value::Nil, Value::Nil]
+        );
     });
 }

@@ -198,8 +198,9 @@ and says who that was. Of a semaphore, it deletes only the permit in --slot.
 --force deletes any string, since another library's lock can have any value. If
 that is not in quorumlock's format, it may have been application data, so it is
 printed in full, with its expiry, as a command that restores it. That waits for
-a slow reader of standard error. If no master answers the first read within
---timeout, nothing is deleted.
+a slow reader of standard error. It reads the key first: a master that does not
+answer within --timeout gets no delete, and its key is reported as unknown. If
+a value is larger than 64 MiB, nothing is deleted, and the exit status is 1.
 
 With --json: {resource, released}. --force adds holder, if known, and masters,
 where granted means deleted and denied means no such key; released is false if
@@ -265,16 +266,16 @@ may be more locks).
 
 With a postgres:// URL, the verdict is free, held or, during the quarantine
 after a restart, unknown. sessions lists the holders: [{pid, application_name,
-client_address}]. pid is the server's process, for pg_terminate_backend. The
-address is null for a Unix socket, or if your role may not see it. last_period
-and unreadable are as above.
+client_address}]. pid is the server's process, for pg_terminate_backend, or null
+for a prepared transaction. The address is null for a Unix socket, or if your
+role may not see it. last_period and unreadable are as above.
 
 Without a name, it lists all advisory locks of that database, starting with
 those that sessions wait for. With --json: {resources: [{resource, key, verdict,
 sessions, waiters}], complete}. key is the lock's number, or its two numbers, as
 a string. resource is null unless a session's application_name has the whole
-name, under your prefix. pid is null for a prepared transaction. During the
-quarantine, complete is false and the exit status is 69.";
+name, under your prefix. During the quarantine, complete is false and the exit
+status is 69.";
 
 pub(crate) const STATUS_EXAMPLES: &str = "\
 Examples:

@@ -1,9 +1,11 @@
 //! Reports what a forced release has deleted.
 //!
 //! Invariant: a value that may have been data is never shortened or masked, since the output may be
-//! its only copy.
+//! its only copy. For the same reason its text is written as it is formatted: quoting can quadruple a
+//! value, and running out of memory would lose it.
 
 use std::cmp::Reverse;
+use std::fmt::{self, Write};
 
 use quorumlock::__private::{Expiry, Removed};
 use quorumlock::quorum::Readers;
@@ -11,7 +13,7 @@ use quorumlock::{Answer, MasterAnswer};
 use serde_json::{Map, Value, json};
 
 use crate::direct::is_own_token;
-use crate::sanitize::is_terminal_control;
+use crate::sanitize::{escape_controls, is_terminal_control};
 use crate::{durations, holder, names};
 
 const MAY_BE_DATA: &str = "The key held a value that is not in quorumlock's format. It may have been \
@@ -71,53 +73,82 @@ pub(crate) fn holder_of(lock: &Removed) -> String {
     }
 }
 
-/// Says how to restore each value that may have been data, if there is one.
-pub(crate) fn undo(key: &[u8], answers: &[MasterAnswer]) -> Option<String> {
-    let line = |master: &MasterAnswer| {
-        let removed = Removed::of(master).filter(|removed| may_be_data(removed))?;
-        let doubt = if is_deleted(master) {
-            ""
-        } else {
-            ", delete unconfirmed"
-        };
-        let (expiry, option) = match removed.expiry {
-            // `SET` refuses an expiry of zero.
-            Expiry::After(left) => (
-                format!("{} left", durations::show(left)),
-                format!(" PX {}", left.as_millis().max(1)),
-            ),
-            Expiry::Never => ("no expiry".to_owned(), String::new()),
-            Expiry::Unknown => ("expiry unknown".to_owned(), String::new()),
-        };
-
-        // `NX` spares a lock or newer data that has taken the key since.
-        Some(format!(
-            "\n  master {} ({}), {expiry}{doubt}: SET {} {} NX{option}",
-            master.index() + 1,
-            master.address(),
-            quote(key),
-            quote(&removed.value)
-        ))
-    };
-    let lines: String = answers.iter().filter_map(line).collect();
-    (!lines.is_empty()).then(|| format!("{MAY_BE_DATA}{lines}"))
+/// Says how to restore each value that may have been data. Its text has no terminal controls.
+#[derive(Clone)]
+pub(crate) struct Undo {
+    key: Vec<u8>,
+    answers: Vec<MasterAnswer>,
 }
 
-/// Quotes an argument for redis-cli's input. A shell that gets it by mistake expands nothing in it.
-fn quote(bytes: &[u8]) -> String {
-    let needs_escape = |c| matches!(c, '\'' | '\\') || is_terminal_control(c);
-    if let Ok(text) = str::from_utf8(bytes)
-        && !text.contains(needs_escape)
-    {
-        return format!("'{text}'");
-    }
+/// Returns `None` if no value may have been data.
+pub(crate) fn undo(key: &[u8], answers: &[MasterAnswer]) -> Option<Undo> {
+    let has_data = answers.iter().filter_map(Removed::of).any(may_be_data);
+    has_data.then(|| Undo {
+        key: key.to_vec(),
+        answers: answers.to_vec(),
+    })
+}
 
-    let escape = |&byte: &u8| match byte {
-        b'"' | b'\\' => format!("\\{}", char::from(byte)),
-        b' '..=b'~' if !b"$`!".contains(&byte) => char::from(byte).to_string(),
-        _ => format!("\\x{byte:02x}"),
-    };
-    format!("\"{}\"", String::from_iter(bytes.iter().map(escape)))
+impl fmt::Display for Undo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(MAY_BE_DATA)?;
+
+        for master in &self.answers {
+            let Some(removed) = Removed::of(master).filter(|removed| may_be_data(removed)) else {
+                continue;
+            };
+
+            let doubt = if is_deleted(master) {
+                ""
+            } else {
+                ", delete unconfirmed"
+            };
+            let (expiry, option) = match removed.expiry {
+                // `SET` refuses an expiry of zero.
+                Expiry::After(left) => (
+                    format!("{} left", durations::show(left)),
+                    format!(" PX {}", left.as_millis().max(1)),
+                ),
+                Expiry::Never => ("no expiry".to_owned(), String::new()),
+                Expiry::Unknown => ("expiry unknown".to_owned(), String::new()),
+            };
+
+            // `NX` spares a lock or newer data that has taken the key since.
+            write!(
+                f,
+                "\n  master {} ({}), {expiry}{doubt}: SET {} {} NX{option}",
+                master.index() + 1,
+                escape_controls(master.address()),
+                Quoted(&self.key),
+                Quoted(&removed.value)
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// An argument for redis-cli's input. A shell that gets it by mistake expands nothing in it.
+struct Quoted<'a>(&'a [u8]);
+
+impl fmt::Display for Quoted<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let needs_escape = |c| matches!(c, '\'' | '\\') || is_terminal_control(c);
+        if let Ok(text) = str::from_utf8(self.0)
+            && !text.contains(needs_escape)
+        {
+            return write!(f, "'{text}'");
+        }
+
+        f.write_char('"')?;
+        for &byte in self.0 {
+            match byte {
+                b'"' | b'\\' => write!(f, "\\{}", char::from(byte))?,
+                b' '..=b'~' if !b"$`!".contains(&byte) => f.write_char(char::from(byte))?,
+                _ => write!(f, "\\x{byte:02x}")?,
+            }
+        }
+        f.write_char('"')
+    }
 }
 
 /// `{value, ttl_ms, may_be_data}`. `ttl_ms` is null without an expiry, and missing if that is unknown.

@@ -1,13 +1,16 @@
 //! Prints all results and errors, as text or JSON.
 //!
 //! A failed write to standard output gives exit status 1, without a message if the pipe is broken.
-//! Failed writes to standard error are ignored, except by [`err_in_full`].
+//! Failed writes to standard error are ignored.
 
-use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::fmt::Display;
+use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
+use std::os::fd::AsFd;
 use std::sync::mpsc;
 use std::thread::Builder;
 use std::time::Duration;
 
+use anstream::{AutoStream, ColorChoice};
 use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -47,7 +50,7 @@ impl Answer {
 /// Prints a result.
 pub(crate) fn answer(answer: &Answer, json: bool) -> Result<Exit, Failure> {
     let printed = match &answer.json {
-        Some(value) if json => out(&sanitize::json(value)),
+        Some(value) if json => out_json(value),
         Some(_) | None => {
             let printed = out(&answer.text);
             err(&answer.note);
@@ -77,7 +80,7 @@ pub(crate) fn failure(failure: &Failure, json: bool) -> Exit {
 /// Prints an error's machine-readable form. If that fails, the exit status still reports it.
 pub(crate) fn machine_readable(failure: &Failure, json: bool, is_for_eval: bool) {
     if json {
-        drop(out(&sanitize::json(&failure.to_json())));
+        drop(out_json(&failure.to_json()));
     } else if is_for_eval {
         // `eval` of empty output would succeed, and the script would continue.
         drop(out("false"));
@@ -97,43 +100,37 @@ pub(crate) fn warn(message: &str) {
 pub(crate) fn err(text: &str) {
     if !text.is_empty() {
         let line = sanitize::escape_controls(text);
-        drop(with_write_timeout(move || write(io::stderr(), &line)));
+        let line = format!("{}\n", line.trim_end());
+        drop(with_write_timeout(move || {
+            io::stderr().write_all(line.as_bytes())
+        }));
     }
 }
 
-/// Prints a line that must not be cut off on standard error, however long its reader takes.
+/// As [`err`], for a long text that has no terminal controls.
+pub(crate) fn err_escaped(text: impl Display + Clone + Send + 'static) {
+    drop(with_write_timeout(move || {
+        write_line(io::stderr().lock(), text)
+    }));
+}
+
+/// As [`err_escaped`], for a line that must not be cut off, however long its reader takes.
 ///
 /// The write runs on another thread, so that a signal can still end the command. As with any
 /// message, a stream that is closed or broken does not change the exit status.
-pub(crate) async fn err_in_full(text: &str) {
-    let line = sanitize::escape_controls(text) + "\n";
-    let copy = line.clone();
+pub(crate) async fn err_in_full(text: impl Display + Clone + Send + 'static) {
+    let write = move || drop(write_line(io::stderr().lock(), text));
+    let copy = write.clone();
     let (sender, done) = oneshot::channel();
 
-    match Builder::new().spawn(move || drop(sender.send(write_all_to_stderr(&copy)))) {
+    let thread = Builder::new().spawn(move || {
+        copy();
+        sender.send(()).unwrap_or_default();
+    });
+    match thread {
         Ok(_) => drop(done.await),
-        Err(_) => drop(write_all_to_stderr(&line)),
+        Err(_) => write(),
     }
-}
-
-/// Unlike `write_all`, it also waits for a stream that another process has made non-blocking.
-fn write_all_to_stderr(text: &str) -> io::Result<()> {
-    let mut stderr = io::stderr().lock();
-    let mut rest = text.as_bytes();
-    while !rest.is_empty() {
-        match stderr.write(rest) {
-            Ok(0) => return Err(ErrorKind::WriteZero.into()),
-            Ok(written) => rest = &rest[written..],
-            Err(error)
-                if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) =>
-            {
-                // The next write reports any error.
-                poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], None).unwrap_or_default();
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
 }
 
 /// Runs a blocking write on another thread; `None` if it times out.
@@ -151,13 +148,27 @@ pub(crate) fn with_write_timeout<T: Send + 'static>(
     }
 }
 
+/// Prints a line on standard output, however long its reader takes.
 pub(crate) fn out(text: &str) -> io::Result<()> {
-    if text.contains('\x1b') {
-        // Strips colours unless the terminal supports them and NO_COLOR is unset.
-        write(anstream::AutoStream::auto(io::stdout()), text)
-    } else {
-        write(io::stdout(), text)
+    if text.is_empty() {
+        return Ok(());
     }
+    let (stdout, line) = (io::stdout().lock(), text.trim_end());
+
+    // Colours stay only if the terminal supports them and NO_COLOR is unset.
+    if line.contains('\x1b') && AutoStream::choice(&stdout) == ColorChoice::Never {
+        write_line(stdout, anstream::adapter::strip_str(line))
+    } else {
+        write_line(stdout, line)
+    }
+}
+
+/// Writes as it serializes, since escaping can make a large value six times as large.
+fn out_json(value: &Value) -> io::Result<()> {
+    let mut stdout = BufWriter::new(Blocking(io::stdout().lock()));
+    sanitize::write_json(&mut stdout, value)?;
+    writeln!(stdout)?;
+    stdout.flush()
 }
 
 /// Clears the screen if standard output is a terminal.
@@ -169,10 +180,35 @@ pub(crate) fn clear() {
     }
 }
 
-fn write(mut stream: impl Write, text: &str) -> io::Result<()> {
-    if text.is_empty() {
-        return Ok(());
-    }
-    stream.write_all(format!("{}\n", text.trim_end()).as_bytes())?;
+fn write_line(stream: impl Write + AsFd, text: impl Display) -> io::Result<()> {
+    let mut stream = BufWriter::new(Blocking(stream));
+    writeln!(stream, "{text}")?;
     stream.flush()
+}
+
+/// Waits for a stream's reader even if another process has made the stream non-blocking.
+struct Blocking<W>(W);
+
+impl<W: AsFd> Blocking<W> {
+    fn retry<T>(&mut self, operation: impl Fn(&mut W) -> io::Result<T>) -> io::Result<T> {
+        loop {
+            match operation(&mut self.0) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    // The next attempt reports any error.
+                    poll(&mut [PollFd::new(&self.0, PollFlags::OUT)], None).unwrap_or_default();
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+impl<W: Write + AsFd> Write for Blocking<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.retry(|stream| stream.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.retry(W::flush)
+    }
 }

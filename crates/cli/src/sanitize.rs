@@ -1,6 +1,10 @@
 //! Makes text safe to print: no passwords, no terminal escapes, nothing that a shell would expand.
 
-use serde_json::Value;
+use std::io::{self, Write};
+
+use serde::Serialize;
+use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
+use serde_json::{Serializer, Value};
 
 const MASK: &str = "***";
 
@@ -28,20 +32,46 @@ pub(crate) fn escape_controls(text: &str) -> String {
 ///
 /// Between double quotes a shell interprets only the characters that become `\uXXXX` here. `\"` and `\\` would not do: in
 /// locales such as GBK a backslash can be taken for the second byte of a character.
+pub(crate) fn write_json(stream: impl Write, value: &Value) -> io::Result<()> {
+    let mut serializer = Serializer::with_formatter(stream, InertStrings);
+    Ok(value.serialize(&mut serializer)?)
+}
+
+/// As [`write_json`], into a string.
 pub(crate) fn json(value: &Value) -> String {
-    let text = value
-        .to_string()
-        .replace(r"\\", r"\u005c")
-        .replace(r#"\""#, r"\u0022");
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        if matches!(c, '$' | '`') || is_terminal_control(c) {
-            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
-        } else {
-            escaped.push(c);
+    let mut text = Vec::new();
+    // A `Value` always serializes, and a `Vec` accepts every write.
+    drop(write_json(&mut text, value));
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+struct InertStrings;
+
+impl Formatter for InertStrings {
+    fn write_string_fragment<W>(&mut self, stream: &mut W, fragment: &str) -> io::Result<()>
+    where
+        W: ?Sized + Write,
+    {
+        let mut written = 0;
+        for (at, c) in fragment.char_indices() {
+            if matches!(c, '$' | '`') || is_terminal_control(c) {
+                write!(stream, "{}\\u{:04x}", &fragment[written..at], u32::from(c))?;
+                written = at + c.len_utf8();
+            }
+        }
+        stream.write_all(&fragment.as_bytes()[written..])
+    }
+
+    fn write_char_escape<W>(&mut self, stream: &mut W, escape: CharEscape) -> io::Result<()>
+    where
+        W: ?Sized + Write,
+    {
+        match escape {
+            CharEscape::Quote => stream.write_all(br"\u0022"),
+            CharEscape::ReverseSolidus => stream.write_all(br"\u005c"),
+            other => CompactFormatter.write_char_escape(stream, other),
         }
     }
-    escaped
 }
 
 /// Splits after the first `scheme://` that a master can have.

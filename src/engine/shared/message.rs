@@ -76,8 +76,8 @@ queries! {
     Assess = assess(masters: Members, since: Moment) -> Vec<Trust>;
     /// Reads `key` on every master, whatever the size of its value.
     ReadValue = read_value(key: Key, timeout: Duration) -> Vec<Entry>;
-    /// With `is_large`, a socket that seems silent is not replaced before the timeout.
-    ForceRelease = force_release(key: Key, is_large: bool) -> Vec<MasterAnswer>;
+    /// Deletes `key` on `masters`. With `is_large`, a socket that seems silent is not replaced before the timeout.
+    ForceRelease = force_release(key: Key, masters: Members, is_large: bool) -> Vec<MasterAnswer>;
     RaiseCounter = raise_counter(key: Key, value: Fence) -> Vec<Answer>;
     PeriodRound = period_round(key: Key, start: PeriodStart, check: PeriodCheck) -> Vec<Result<PeriodReply, Fault>>;
     DeletePeriod = delete_period(key: Key) -> Vec<Result<Option<Vec<u8>>, Fault>>;

@@ -6,7 +6,7 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::engine::client::{Command, Replay};
 use crate::master::commands::{entry, parse};
 use crate::master::{Entry, Key, Keys, ask, channel, spread};
-use crate::quorum::{Fence, Moment};
+use crate::quorum::{Fence, Members, Moment};
 use crate::sys::random;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,19 +20,19 @@ pub(super) async fn read_value(engine: &TaskContext, key: &Key, timeout: Duratio
     Vec::from_iter((results.into_iter()).map(|result| entry::parse(&mut parse::values(result?))))
 }
 
-/// Deletes `key` regardless of its holder.
+/// Deletes `key` on `masters`, regardless of its holder. The answers of the others mean nothing.
 pub(super) async fn force_release(
     engine: &TaskContext,
     key: &Key,
+    masters: Members,
     is_large: bool,
 ) -> Vec<MasterAnswer> {
     let core = &engine.core;
-    let all = engine.core.all_masters();
     let remove = |_| match is_large {
         true => Command::Large(entry::remove(key).into()),
         false => Command::Many(entry::remove(key).into()),
     };
-    let results = gather(engine, all, Replay::IfNotRun, core.timeout(), remove).await;
+    let results = gather(engine, masters, Replay::IfNotRun, core.timeout(), remove).await;
     let mut answers = Vec::new();
     for (master, result) in results.into_iter().enumerate() {
         let (answer, removed) = match result.map(parse::values).and_then(entry::parse_removal) {
@@ -49,7 +49,7 @@ pub(super) async fn force_release(
         let publish =
             |_| Command::one(ask(&[b"PUBLISH", &channel(key), token.as_str().as_bytes()]));
         engine.capacity(Moment::MAX).await;
-        gather(engine, all, Replay::Always, core.timeout(), publish).await;
+        gather(engine, masters, Replay::Always, core.timeout(), publish).await;
     }
     answers
 }

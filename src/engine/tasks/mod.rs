@@ -128,7 +128,7 @@ impl Tasks {
             FindLeader(key) => holder::find_leader(&tasks.admission, &key),
             Assess(masters, since) => trust::assess(&tasks.admission, masters, since),
             ReadValue(key, timeout) => force::read_value(&tasks.engine, &key, timeout),
-            ForceRelease(key, is_large) => force::force_release(&tasks.engine, &key, is_large),
+            ForceRelease(key, masters, is_large) => force::force_release(&tasks.engine, &key, masters, is_large),
             RaiseCounter(key, value) => force::raise_counter(&tasks.engine, key, value),
             PeriodRound(key, start, check) => period::period_round(&tasks.admission, &key, start, check),
             DeletePeriod(key) => period::delete_period(&tasks.admission, &key),

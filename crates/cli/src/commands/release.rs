@@ -10,6 +10,7 @@ use crate::args::Release;
 use crate::exit::Exit;
 use crate::failure::{Failure, master};
 use crate::render::{self, Answer};
+use crate::sanitize::{escape_controls, redact};
 use crate::settings::{self, Settings};
 use crate::{holder, names, removed};
 
@@ -75,6 +76,7 @@ async fn by_force(
     let is_unknown = certainty != Certainty::Certain;
 
     let locks = removed::locks(&answers);
+    let failures: String = answers.iter().filter_map(describe_failure).collect();
     let shown = names::show(&resource);
     let mut note = if !locks.is_empty() {
         let holders = Vec::from_iter(locks.iter().copied().map(removed::holder_of));
@@ -84,6 +86,8 @@ async fn by_force(
     } else if is_unknown {
         let doubt = status::doubt(certainty);
         format!("no key was found, but it is unknown whether \"{shown}\" is locked: {doubt}")
+    } else if !failures.is_empty() {
+        format!("the masters that answered, a quorum, have no key of \"{shown}\"")
     } else if !others.is_empty() {
         format!("slot {slot} of \"{}\" was free", names::show(name))
     } else {
@@ -99,10 +103,12 @@ async fn by_force(
     } else if !deleted {
         note.extend(status::pattern_hint(name).map(|hint| format!(" {hint}")));
     }
+    note += &failures;
 
     // The JSON has the values itself, and goes to standard output, which has no time limit.
     if let Some(undo) = removed::undo(&key, &answers).filter(|_| !settings.json()) {
-        render::err_in_full(&format!("{note}\n{undo}")).await;
+        render::err_in_full(escape_controls(&note)).await;
+        render::err_in_full(undo).await;
         note.clear();
     }
 
@@ -122,12 +128,25 @@ async fn by_force(
     })
 }
 
+/// A further line for a master that may still have the key.
+fn describe_failure(master: &MasterAnswer) -> Option<String> {
+    let Reply::Failed(fault) = master.answer() else {
+        return None;
+    };
+    Some(format!(
+        "\n  master {} ({}): {}",
+        master.index() + 1,
+        master.address(),
+        redact(&fault.to_string())
+    ))
+}
+
 /// A minority may have deleted data. That is kept out of the message, which gets redacted.
 async fn failed(settings: &Settings, key: &[u8], error: Error) -> Failure {
     match removed::undo(key, error.masters()) {
         // The JSON has the values too, and its reader may not read standard error until it has come.
-        Some(undo) if settings.json() => render::err(&undo),
-        Some(undo) => render::err_in_full(&undo).await,
+        Some(undo) if settings.json() => render::err_escaped(undo),
+        Some(undo) => render::err_in_full(undo).await,
         None => {}
     }
     Failure::for_existing_lock(error)

@@ -2,14 +2,17 @@
 
 use std::fs::{self, File};
 use std::io::{self, PipeReader};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use quorumlock_masters::{Fault, Fleet, ScriptedMaster, Server, eventually, pause};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::support::{Said, WAIT_LIMIT, default_timeouts, on, on_urls, output, words};
+use crate::support::{
+    Said, WAIT_LIMIT, default_timeouts, on, on_urls, output, without_terminal, words,
+};
 
 const CART: &str = r#"{"cart":[1,2]}"#;
 const TOKEN: &str = "00112233445546778899aabbccddeeff";
@@ -211,6 +214,34 @@ fn an_error_in_json_does_not_wait_for_a_reader_of_standard_error() {
 }
 
 #[test]
+fn json_is_written_whole_into_a_non_blocking_pipe() {
+    for (dead, code, masters) in [(0, 0, "/masters"), (2, 69, "/error/masters")] {
+        let fleet = Fleet::start(1 + dead);
+        fleet[1..].iter().for_each(Server::kill);
+        fleet[0].command(&["SET", "k", &large_value()]).unwrap();
+
+        let (reader, writer) = io::pipe().unwrap();
+        rustix::io::ioctl_fionbio(&writer, true).unwrap();
+        let mut child = (on(&fleet).args(words("release k --force --json")))
+            .stdout(writer.try_clone().unwrap())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+
+        let is_full = || {
+            let mut pipe = [PollFd::new(&writer, PollFlags::OUT)];
+            poll(&mut pipe, Some(&Timespec::default())) == Ok(0)
+        };
+        assert!(eventually(WAIT_LIMIT, is_full));
+        drop(writer);
+
+        let json: Value = serde_json::from_str(&io::read_to_string(reader).unwrap()).unwrap();
+        assert!(json.pointer(masters).unwrap()[0]["removed"]["value"] == large_value());
+        assert_eq!(child.wait().unwrap().code(), Some(code));
+    }
+}
+
+#[test]
 fn a_closed_pipe_or_a_signal_ends_the_wait_for_a_reader() {
     let fleet = Fleet::start(1);
     let (mut child, reader) = release_into_pipe(&fleet, true);
@@ -253,6 +284,92 @@ fn nothing_is_deleted_unless_a_master_answers_the_first_read() {
     let said = release("--timeout 20s");
     assert!(said.expect(69).err.contains(CART), "{said:?}");
     assert!(!masters[0].exists("k"));
+}
+
+#[test]
+fn a_master_whose_first_read_times_out_keeps_its_value_and_is_reported() {
+    let (fleet, late) = (Fleet::start(2), ScriptedMaster::start());
+    late.with_store(|store| store.set(b"k", CART.as_bytes(), None));
+    late.reply_to("PTTL", Fault::HalfThenSilence);
+
+    let urls = [fleet[0].url(), fleet[1].url(), late.url()];
+    let release = |options: &str| {
+        let line = format!("release k --force --restarts off --timeout 2s {options}");
+        output(on_urls(&urls), words(&line))
+    };
+    let report = "timed out (its key is unknown, so it got no delete)";
+
+    let said = release("");
+    assert!(late.commands_of("DEL").is_empty() && late.exists("k"));
+    let line = format!("master 3 ({}): {report}", late.address());
+    assert!(said.expect(0).err.contains(&line), "{said:?}");
+    assert!(!said.err.contains("was not locked"), "{said:?}");
+
+    let json = release("--json").expect(0).json();
+    assert_eq!(json["released"], false, "{json}");
+    assert_eq!(json["masters"][2]["answer"], "failed", "{json}");
+    assert_eq!(json["masters"][2]["detail"], report, "{json}");
+}
+
+#[test]
+fn a_hung_minority_does_not_stop_the_release_of_a_lock() {
+    let fleet = Fleet::start(3);
+    output(on(&fleet), words("acquire k --ttl 1m")).expect(0);
+    fleet.assert_key_on_all("k", WAIT_LIMIT);
+    fleet[0].pause();
+
+    let said = output(on(&fleet), words("release k --force --timeout 2s"));
+    let text = &said.expect(0).err;
+    assert!(text.starts_with("removed the lock of"), "{text}");
+    assert!(text.contains("its key is unknown"), "{text}");
+
+    output(on(&fleet), words("run k --no-wait --timeout 2s -- true")).expect(0);
+}
+
+const LIMIT: usize = 64 << 20;
+
+/// Stores `size` zeros under `k`.
+fn store_zeros(server: &Server, size: usize) {
+    let last = (size - 1).to_string();
+    server.command(&["SETRANGE", "k", &last, "\0"]).unwrap();
+}
+
+#[test]
+fn a_value_above_the_limit_is_refused_and_nothing_is_deleted() {
+    let fleet = Fleet::start(3);
+    fleet[0].command(&["SET", "k", CART]).unwrap();
+    store_zeros(&fleet[1], LIMIT + 1);
+    fleet[1].command(&words("EXPIRE k 900")).unwrap();
+
+    let said = output(on(&fleet), words("release k --force"));
+    assert!(fleet[0].exists("k") && fleet[1].exists("k"));
+    let cause = format!("master 2 ({}) has 67108865 bytes", fleet[1].address());
+    for text in [&cause, "at most 64 MiB", "nothing was deleted"] {
+        assert!(said.expect(1).err.contains(text), "{said:?}");
+    }
+    assert!(!said.err.contains("never expires"), "{said:?}");
+}
+
+/// A zero takes four bytes in the text, and six in JSON.
+#[test]
+#[ignore = "slow"]
+fn a_value_at_the_limit_is_printed_with_little_memory() {
+    let fleet = Fleet::start(1);
+    for (option, bytes_per_zero) in [("", 4), ("--json", 6)] {
+        store_zeros(&fleet[0], LIMIT);
+
+        let script = format!("ulimit -d 450000; exec \"$0\" release k --force {option} 2>&1");
+        let mut child = without_terminal(&fleet, "sh")
+            .args(["-c", &script, env!("CARGO_BIN_EXE_quorumlock")])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let printed = io::copy(&mut child.stdout.take().unwrap(), &mut io::sink()).unwrap();
+
+        assert_eq!(child.wait().unwrap().code(), Some(0), "{option}");
+        assert_eq!(printed >> 20, 64 * bytes_per_zero, "{option}");
+        assert!(!fleet[0].exists("k"));
+    }
 }
 
 /// As with a large value, the reply takes long on any connection, although the master accepts new ones.
