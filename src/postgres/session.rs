@@ -107,7 +107,8 @@ impl Holder {
         })
     }
 
-    /// The backend's process id, as in `pg_stat_activity`.
+    /// The backend's process id, as in `pg_stat_activity`. A prepared transaction has no process, and
+    /// so the id 0.
     pub fn pid(&self) -> i32 {
         self.pid
     }
@@ -319,7 +320,7 @@ impl Session {
 
     pub(super) async fn holders(&self, id: LockId) -> Result<Vec<Holder>, Fault> {
         let sql = format!(
-            "SELECT l.pid, coalesce(a.application_name, ''), l.mode = 'ShareLock', \
+            "SELECT coalesce(l.pid, 0), coalesce(a.application_name, ''), l.mode = 'ShareLock', \
              a.client_addr, a.client_port FROM ({}) l \
              LEFT JOIN pg_catalog.pg_stat_activity a ON a.pid = l.pid WHERE l.granted ORDER BY l.pid",
             locks_on(id)

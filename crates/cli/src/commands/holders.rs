@@ -17,7 +17,7 @@ use crate::sanitize::redact;
 use crate::settings::Settings;
 use crate::{dates, names, settings};
 
-/// The pid that a list gives a prepared transaction.
+/// The pid of a prepared transaction.
 const NO_PROCESS: i32 = 0;
 
 /// The start of the last recorded period. An error here does not affect the verdict or the exit status.

@@ -140,6 +140,26 @@ fn a_label_is_a_name_only_if_it_leads_to_that_lock() {
 
 #[test]
 #[ignore = "needs postgres"]
+fn the_lock_of_a_prepared_transaction_is_shown_by_its_name_too() {
+    let server = Postgres::builder().setting("max_prepared_transactions", "1");
+    let server = server.start().unwrap();
+    let url = &server.url();
+    let lock = format!("SELECT pg_advisory_xact_lock({})", number("job"));
+    let prepared = format!("BEGIN; {lock}; PREPARE TRANSACTION 'left'");
+    server.sql(&prepared).unwrap();
+
+    assert_eq!(text(url, "job"), "job: held by a prepared transaction\n");
+    let json = output(on(url), words("status job --json")).expect(0).json();
+    let named = &json["resources"][0];
+    assert_eq!(named["verdict"], "held", "{json}");
+    assert_eq!(named["sessions"], list(url, "")[0]["sessions"]);
+
+    server.sql("ROLLBACK PREPARED 'left'").unwrap();
+    assert_eq!(text(url, "job"), "job: free\n");
+}
+
+#[test]
+#[ignore = "needs postgres"]
 fn an_unprivileged_role_sees_all_but_the_addresses() {
     let server = Postgres::shared();
     let database = server.database();
