@@ -11,7 +11,7 @@ from faults import TTL, slow_step
 from quorumlock import barriers
 
 app = Celery("payments", broker=os.environ["PAYMENTS_BROKER"])
-app.conf.update(task_acks_late=True, worker_prefetch_multiplier=1)
+app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True, worker_prefetch_multiplier=1)
 
 cache = redis.Redis.from_url(os.environ["PAYMENTS_BROKER"])
 redlock = quorumlock.Redlock()  # Reads QUORUMLOCK_MASTERS, and connects in each forked worker.

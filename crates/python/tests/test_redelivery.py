@@ -1,5 +1,6 @@
-"""A Celery worker is killed, and its tasks come back while its locks are still there."""
+"""A Celery worker or its child is killed, and its tasks come back while its locks remain."""
 
+import contextlib
 import os
 import re
 import signal
@@ -16,10 +17,11 @@ RECIPE = snippet("def send_invoice")
 
 # The first worker hangs in each task. An invoice is named after the task that sends it.
 APP = """
-import os, pathlib, threading
-import celery, celery.signals, quorumlock
+import os, pathlib, signal, threading
+import celery, celery.exceptions, celery.signals, quorumlock
 
 app = celery.Celery(broker={broker!r})
+app.conf.worker_lost_wait = 0.1
 redlock = quorumlock.Redlock({masters!r}, prefix={prefix!r}, timeout=20)
 
 def is_sent(invoice):
@@ -27,7 +29,7 @@ def is_sent(invoice):
 
 def send(invoice):
     if not os.path.exists("killed"):
-        pathlib.Path(invoice + ".begun").touch()
+        pathlib.Path(f"{{invoice}}.begun.{{os.getpid()}}").touch()
         threading.Event().wait()
     pathlib.Path(invoice + ".sent").touch()
 
@@ -46,12 +48,26 @@ def skipping(invoice):
 def retrying(invoice):
     send(invoice)
 
+@app.task(acks_late=True, autoretry_for=[quorumlock.Unavailable], retry_backoff=True)
+@redlock.locked("{{invoice}}", ttl=1, wait=60)
+def not_rejecting(invoice):
+    send(invoice)
+
+@app.task(acks_late=True, reject_on_worker_lost=True, max_retries=0)
+def fatal(invoice):
+    pathlib.Path(f"{{invoice}}.begun.{{os.getpid()}}").touch()
+    os.kill(os.getpid(), signal.SIGKILL)
+
+@celery.signals.task_failure.connect
+def record_lost_child(args, exception, **_):
+    if isinstance(exception, celery.exceptions.WorkerLostError):
+        pathlib.Path(f"{{args[0]}}.ended.LOST").touch()
+
 @celery.signals.task_postrun.connect
 def record_outcome(args, state, **_):
     if state != "RETRY":
         pathlib.Path(f"{{args[0]}}.ended.{{state}}").touch()
 """
-TASKS = ["send_invoice", "skipping", "retrying"]
 
 
 def worker(folder):
@@ -66,33 +82,70 @@ def test_recipe_waits_for_longer_than_its_ttl():
     assert int(wait) > int(ttl)
 
 
+@contextlib.contextmanager
+def queued(tasks, fleet, prefix, folder):
+    """Writes the worker's module, and yields a client whose broker has these tasks."""
+    with servers.redis() as broker, Celery(broker=broker.url, set_as_current=False) as app:
+        code = APP.format(broker=broker.url, masters=fleet.urls, prefix=prefix, recipe=RECIPE)
+        (folder / "app.py").write_text(code)
+        for task in tasks:
+            app.send_task(f"app.{task}", [task])
+        yield app
+
+
+def wait_for_files(folder, pattern, count):
+    """Returns their names."""
+    servers.wait_until(lambda: len(list(folder.glob(pattern))) >= count, pattern)
+    return {path.name for path in folder.glob(pattern)}
+
+
+def outlast_dead_lock(fleet, prefix, is_hastened):
+    dead_workers_key = f"{prefix}invoice:send_invoice"
+    fleet.wait_for_waiter(dead_workers_key)
+    if is_hastened:  # Instead of waiting for 30 s.
+        for client in fleet.clients:
+            client.pexpire(dead_workers_key, 1)
+
+
 @pytest.mark.parametrize("is_hastened", [True, pytest.param(False, marks=pytest.mark.wide)])
 def test_only_a_task_that_waits_does_its_work(fleet, key, tmp_path, is_hastened):
-    with servers.redis() as broker, Celery(broker=broker.url, set_as_current=False) as app:
-        code = APP.format(broker=broker.url, masters=fleet.urls, prefix=key, recipe=RECIPE)
-        (tmp_path / "app.py").write_text(code)
-        for task in TASKS:
-            app.send_task(f"app.{task}", [task])
-
+    tasks = ["send_invoice", "skipping", "retrying"]
+    with queued(tasks, fleet, key, tmp_path) as app:
         with worker(tmp_path) as first:
-            servers.wait_until(lambda: len(list(tmp_path.glob("*.begun"))) == len(TASKS))
+            wait_for_files(tmp_path, "*.begun.*", len(tasks))
             os.killpg(first.pid, signal.SIGKILL)
             first.wait()
         (tmp_path / "killed").touch()
         demo.redeliver(app)
 
         with worker(tmp_path):
-            dead_workers_key = f"{key}invoice:send_invoice"
-            fleet.wait_for_waiter(dead_workers_key)
-            if is_hastened:  # Instead of waiting for 30 s.
-                for client in fleet.clients:
-                    client.pexpire(dead_workers_key, 1)
+            outlast_dead_lock(fleet, key, is_hastened)
+            ended = wait_for_files(tmp_path, "*.ended.*", len(tasks))
 
-            servers.wait_until(lambda: len(list(tmp_path.glob("*.ended.*"))) == len(TASKS))
-
-    assert {path.name for path in tmp_path.glob("*.ended.*")} == {
+    assert ended == {
         "send_invoice.ended.SUCCESS",
         "skipping.ended.SUCCESS",
         "retrying.ended.FAILURE",
     }
     assert [path.name for path in tmp_path.glob("*.sent")] == ["send_invoice.sent"]
+
+
+def test_only_a_rejected_task_survives_the_death_of_the_workers_child(fleet, key, tmp_path):
+    tasks = ["send_invoice", "not_rejecting"]
+    with queued(tasks, fleet, key, tmp_path), worker(tmp_path):
+        begun = wait_for_files(tmp_path, "*.begun.*", len(tasks))
+        (tmp_path / "killed").touch()
+        for name in begun:
+            os.kill(int(name.rpartition(".")[2]), signal.SIGKILL)
+
+        outlast_dead_lock(fleet, key, is_hastened=True)
+        ended = wait_for_files(tmp_path, "*.ended.*", len(tasks))
+
+    assert ended == {"send_invoice.ended.SUCCESS", "not_rejecting.ended.LOST"}
+    assert [path.name for path in tmp_path.glob("*.sent")] == ["send_invoice.sent"]
+
+
+def test_task_that_always_kills_its_process_loops_despite_max_retries(fleet, key, tmp_path):
+    with queued(["fatal"], fleet, key, tmp_path), worker(tmp_path):
+        wait_for_files(tmp_path, "fatal.begun.*", 3)
+    assert not list(tmp_path.glob("*.ended.*"))
