@@ -99,6 +99,9 @@ fn hung_job_is_heard_of(url: &str, recipe: &str, stop_server: impl FnOnce()) {
 
     stop_server();
     assert!(!host.passes_check(), "`status` has failed");
+
+    fs::remove_file(host.folder.path().join("quorumlock")).unwrap();
+    assert!(!host.passes_check(), "there is no output");
 }
 
 #[test]
@@ -114,4 +117,25 @@ fn a_hung_job_is_heard_of_on_redis() {
 fn a_hung_job_is_heard_of_on_postgres() {
     let server = quorumlock_masters::Postgres::start();
     hung_job_is_heard_of(&server.url(), &recipes()[1], || server.stop());
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+#[ignore = "needs postgres, jq"]
+fn the_check_judges_by_the_record_in_a_quarantine_of_postgres() {
+    let server = quorumlock_masters::Postgres::start();
+    let host = Host::new(&server.url());
+    host.set_job("true");
+    host.shell(&recipes()[1]).expect(0);
+
+    // A new data directory is not quarantined. With this function, it seems to date from 1970.
+    let look_restarted = "CREATE FUNCTION pg_control_system(OUT system_identifier bigint) \
+                          LANGUAGE sql AS 'SELECT 0::bigint'; \
+                          ALTER DATABASE postgres SET search_path = public, pg_catalog; \
+                          ALTER DATABASE postgres SET quorumlock.longest_ttl = '600s'";
+    server.sql(look_restarted).unwrap();
+
+    assert!(host.passes_check());
+    let said = host.shell("quorumlock status cron:report");
+    assert!(said.expect(69).out.contains("quarantined"), "{said:?}");
 }
