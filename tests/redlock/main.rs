@@ -36,6 +36,7 @@ mod late_records;
 mod lifecycle;
 mod owner;
 mod packet_loss;
+mod readiness;
 mod recovery;
 mod replicated;
 mod restarts;
