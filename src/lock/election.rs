@@ -63,7 +63,8 @@ impl Election {
     ///
     /// # Errors
     /// As [`Lock::acquire`] with a [label](Lock::label), and [`ErrorKind::BadConfiguration`] if the
-    /// ACL forbids holder records.
+    /// ACL forbids holder records. A campaign waits through an outage, but ends if a refused login
+    /// leaves no quorum.
     ///
     /// # Cancel safety
     /// Dropping the future withdraws the candidate.

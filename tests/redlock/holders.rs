@@ -241,3 +241,32 @@ async fn an_adopted_leader_keeps_its_label() {
     drop(guard);
     fleet.assert_no_key(record, secs(5));
 }
+
+#[tokio::test]
+async fn a_refused_login_ends_a_campaign() {
+    let fleet = Fleet::start(1);
+    let server = &fleet[0];
+    let set_user = |rules: &str| {
+        let words = Vec::from_iter(
+            ["ACL", "SETUSER", "app"]
+                .into_iter()
+                .chain(rules.split(' ')),
+        );
+        server.command(&words).unwrap();
+    };
+    set_user("on >old ~* &* +@all");
+
+    let leader = connect_all(fleet.urls()).await;
+    let _leadership = leader.election("mailer").campaign("web-1").await.unwrap();
+    let standby = connect_all([format!("redis://app:old@{}", server.address())]).await;
+    let election = standby.election("mailer");
+    let campaign = tokio::spawn(async move { election.campaign("web-2").await });
+    assert!(eventually(secs(10), || server.exists("quorumlock:queue:mailer")).await);
+
+    set_user("resetpass >new");
+    server.command(&["CLIENT", "KILL", "USER", "app"]).unwrap();
+
+    let error = completes(campaign).await.unwrap().unwrap_err();
+    assert!(error.is_unreachable(), "{error}");
+    assert!(error.to_string().contains("WRONGPASS"), "{error}");
+}
