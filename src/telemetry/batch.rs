@@ -109,7 +109,9 @@ impl Batch {
             Event::HeldLong { .. }
             | Event::SelfWait { .. }
             | Event::LongWait { .. }
-            | Event::Health { .. }
+            | Event::Failing { .. }
+            | Event::Answering { .. }
+            | Event::Recovered { .. }
             | Event::Erratic { .. }
             | Event::NoLongerErratic { .. }
             | Event::Notice(_)

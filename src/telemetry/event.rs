@@ -183,8 +183,12 @@ pub(super) enum Event {
         #[cfg(feature = "tracing")]
         parent: super::trace::ParentSpan,
     },
-    /// A master has started failing, or has recovered if there is no fault.
-    Health { master: usize, fault: Option<Fault> },
+    /// A master has started failing.
+    Failing { master: usize, fault: Fault },
+    /// A master that could not be reached answers again. It may still be unable to vote.
+    Answering { master: usize },
+    /// A master that rejected locks has voted.
+    Recovered { master: usize },
     /// A connect has failed, a reply was overdue or a lock was rejected, whether or not a caller noticed.
     MasterFault { master: usize, kind: &'static str },
     /// A master's replies keep being overdue while the others are prompt.

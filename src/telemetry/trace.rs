@@ -6,7 +6,7 @@ use super::event::{Completion, Event, Level, Votes, answer_label, attempt_label,
 use crate::answer::MasterAnswer;
 use crate::error::Error;
 use crate::error::names::{Names, Resources};
-use crate::master::{Fault, Holder};
+use crate::master::Holder;
 use crate::quorum::{ExtendOutcome, quorum_of};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -129,7 +129,18 @@ pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
         Event::Notice(text) => warn!(target: TARGET, parent: ROOT, "{text}"),
         #[cfg(feature = "metrics")]
         Event::MistypedCategories(text) => warn!(target: TARGET, parent: ROOT, "{text}"),
-        Event::Health { master, fault } => health(&addresses[*master], fault.as_ref()),
+        Event::Failing { master, fault } => {
+            let master = &*addresses[*master];
+            warn!(target: TARGET, parent: ROOT, master, reason = %fault, "master is failing");
+        }
+        Event::Answering { master } => {
+            let master = &*addresses[*master];
+            info!(target: TARGET, parent: ROOT, master, "master answers again");
+        }
+        Event::Recovered { master } => {
+            let master = &*addresses[*master];
+            info!(target: TARGET, parent: ROOT, master, "master has recovered");
+        }
         Event::MasterFault { .. } | Event::Job { .. } => {}
         Event::PastTtl { subject, held } => {
             let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
@@ -236,15 +247,6 @@ fn long_wait(
     let reason = refusal.map(|error| error.to_string().replace("\n  ", "; "));
     let holder = holder.map(tracing::field::display);
     warn!(target: TARGET, parent: parent, %resource, waited_ms, holder, reason, "still waiting");
-}
-
-fn health(master: &str, fault: Option<&Fault>) {
-    match fault {
-        Some(fault) => {
-            warn!(target: TARGET, parent: ROOT, master, reason = %fault, "master is failing")
-        }
-        None => info!(target: TARGET, parent: ROOT, master, "master has recovered"),
-    }
 }
 
 fn one_line(answers: &[MasterAnswer]) -> Option<String> {

@@ -58,6 +58,7 @@ async fn a_master_is_logged_once_when_it_fails_and_once_when_it_recovers() {
     let fleet = Fleet::start(3);
     let redlock = connect_all_with(Redlock::builder().masters(fleet.urls())).await;
     let recovered = "INFO master has recovered";
+    let answers = "INFO master answers again";
     let limit_memory = |bytes| {
         fleet[0]
             .command(&["CONFIG", "SET", "maxmemory", bytes])
@@ -76,7 +77,7 @@ async fn a_master_is_logged_once_when_it_fails_and_once_when_it_recovers() {
     attempt_until(&watch, &redlock, &fleet[1], 1).await;
     fleet[1].resume();
     let logged = attempt_until(&watch, &redlock, &fleet[1], 2).await;
-    assert_lines(&logged, &["WARN master is failing: timed out", recovered]);
+    assert_lines(&logged, &["WARN master is failing: timed out", answers]);
 
     fleet[2].kill();
     attempt_until(&watch, &redlock, &fleet[2], 1).await;
@@ -85,7 +86,7 @@ async fn a_master_is_logged_once_when_it_fails_and_once_when_it_recovers() {
     let quarantined = "WARN master is failing: quarantined";
     assert_lines(
         &logged,
-        &["WARN master is failing: connection", recovered, quarantined],
+        &["WARN master is failing: connection", answers, quarantined],
     );
 }
 
@@ -199,7 +200,7 @@ async fn postgres_logs_long_waits_unconfirmed_releases_and_outages() {
         &logged,
         &[
             "WARN master is failing: timed out",
-            "INFO master has recovered",
+            "INFO master answers again",
         ],
     );
 }

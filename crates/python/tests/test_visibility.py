@@ -92,7 +92,7 @@ def test_failing_minority_and_its_recovery_are_logged(memory, logged, monkeypatc
         address = refused.value.masters[1].address
         assert logged(address, "is failing").levelname == "WARNING"
         memory.recover(1)
-        logged(address, "has recovered")
+        logged(address, "answers again")
 
 
 def test_long_wait_is_logged_once_for_all_waiters(either, key, logged, monkeypatch, caplog):

@@ -63,7 +63,8 @@ class Health:
             if fault and not self._faults.get(address):
                 log.warning("master %s is failing: %s", address, fault)
             elif not fault and self._faults.get(address):
-                log.info("master %s has recovered", address)
+                # It may have restarted, and then grants no lock until its quarantine ends.
+                log.info("master %s answers again", address)
             self._faults[address] = fault
 
             if not fault:
