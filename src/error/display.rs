@@ -3,7 +3,7 @@
 use super::names::{Name, Names};
 use super::{Blocker, Cause, Error, ErrorKind};
 use crate::answer::{Answer, MasterAnswer};
-use crate::master::{Fault, FaultKind};
+use crate::master::{Fault, FaultKind, Reason};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -225,21 +225,41 @@ fn is_local(address: &str) -> bool {
 }
 
 /// The remedy for a common fault. `docs/errors.md` covers every kind.
+///
+/// Readers follow a remedy literally. One that can end a quarantine, delete a key, or put clients on
+/// different keys or masters states its condition.
 fn hint(fault: &Fault) -> Option<&'static str> {
+    let reason = Reason::of(fault);
     Some(match fault.kind() {
         _ if fault.is_client_limit => "raise that limit of the client, or look for a leak in it",
         FaultKind::Unreachable => "check the address, and that the server is running",
+        FaultKind::Timeout if reason == Some(Reason::LateRequest) => {
+            "allow a longer wait, or find what used it up, such as a busy thread in the caller or a slow login"
+        }
         FaultKind::Timeout => "check the server's load and the network, or raise the timeout",
         FaultKind::Auth => "check the user, password or client certificate",
+        FaultKind::NoPermission if reason == Some(Reason::ForbiddenKey) => {
+            "is the prefix missing, or different from that of the other clients? Locks under different \
+             prefixes do not exclude each other. Only if it is the same, grant the user the keys that locks need"
+        }
+        FaultKind::NoPermission if reason == Some(Reason::ForbiddenScan) => {
+            "run this as a user with +scan, such as `operator` in docker/masters/users.conf"
+        }
         FaultKind::NoPermission => "grant the user the permissions that locks need",
-        FaultKind::OutOfMemory => "free memory on the server, or raise its limit",
+        FaultKind::OutOfMemory => {
+            "raise the server's memory limit, or move other data off it; a flush or eviction would delete locks"
+        }
         FaultKind::Misconfigured => "check the server's disk and log",
-        FaultKind::ReadOnly | FaultKind::Replica => "use a writable primary",
+        FaultKind::ReadOnly | FaultKind::Replica => {
+            "use the same writable primary as all other clients"
+        }
         FaultKind::Quarantined => "wait for the lock; quarantine ends after the maximum TTL",
         FaultKind::RecordLost => {
             "if the job has not run in this period, `quorumlock forget JOB` lets it run; a later period needs nothing"
         }
-        FaultKind::ClockSkew => "synchronize the clocks of this host and the masters",
+        FaultKind::ClockSkew => {
+            "find out whose clock is wrong; slew a master's clock, because a step can end its locks and its quarantine"
+        }
         FaultKind::BadMarker => "all clients must use the same maximum TTL",
         _ => return None,
     })

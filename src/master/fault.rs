@@ -208,6 +208,14 @@ pub enum Reason {
     NoHashTag,
     /// A file of the system's authorities is unreadable or invalid.
     SystemAuthorities,
+    /// The ACL forbids a key or a channel, rather than a command.
+    ForbiddenKey,
+    /// The ACL forbids `SCAN`, which services go without.
+    ForbiddenScan,
+    /// The restart marker cannot be parsed, so its maximum TTL is not the problem.
+    MalformedMarker,
+    /// A request to PostgreSQL timed out, but had begun only after the end of the wait.
+    LateRequest,
     /// No rule in PostgreSQL's `pg_hba.conf` admits this kind of connection.
     NoHbaRule,
     /// PostgreSQL has otherwise refused the login with SQLSTATE 28000, which is not the code of a wrong password.
@@ -287,6 +295,11 @@ impl Fault {
         let reason = match kind {
             FaultKind::Auth if error.code() == Some("DENIED") => Some(Reason::ProtectedMode),
             FaultKind::Auth => explain_tls_alert(&detail).map(|_| Reason::ClientCertificate),
+            // An ACL error says that the user cannot "access" a key, or cannot "run" a command.
+            FaultKind::NoPermission => ["to access", "can't access"]
+                .iter()
+                .any(|words| detail.contains(words))
+                .then_some(Reason::ForbiddenKey),
             #[cfg(feature = "tls")]
             FaultKind::Unreachable => io_error_of(&error)
                 .and_then(|error| error.get_ref()?.downcast_ref::<SkippedFiles>())
@@ -508,12 +521,8 @@ impl Fault {
     pub(crate) fn rejects_all_locks(&self) -> bool {
         use FaultKind::{Busy, Loading, Misconfigured, OutOfMemory, ReadOnly};
 
-        // An ACL error says that the user cannot "access" a key, or cannot "run" a command.
-        let detail = self.detail.as_deref().unwrap_or_default();
-        let forbids_command = self.kind == FaultKind::NoPermission
-            && !["to access", "can't access"]
-                .iter()
-                .any(|words| detail.contains(words));
+        let forbids_command =
+            self.kind == FaultKind::NoPermission && self.reason != Some(Reason::ForbiddenKey);
 
         matches!(
             self.kind,

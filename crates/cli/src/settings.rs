@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const DEFAULT_MAX_TTL: Duration = Duration::from_secs(60);
 
 const NO_MASTERS: &str = "no masters were given: use --masters redis://HOST:PORT,… (QUORUMLOCK_MASTERS) or --masters-file \
-    (QUORUMLOCK_MASTERS_FILE)\n  hint: for temporary local masters, run eval \"$(quorumlock masters start)\"";
+    (QUORUMLOCK_MASTERS_FILE)\n  hint: use the masters of your other clients; only for a trial on this host, run eval \"$(quorumlock masters start)\"";
 
 const ONLY_RUN: &str = "postgres:// supports only `run`, `status` and `forget`: an advisory lock ends with its session, so \
     another process cannot extend or release it (hint: to clear a stuck lock, stop its holder; `status` names the session)";

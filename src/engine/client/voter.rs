@@ -1,6 +1,6 @@
 //! Admission's verdict on one master, as an attempt applies it (R25).
 
-use crate::master::{AdmissionCheck, Fault, FaultKind, QuarantineCause};
+use crate::master::{AdmissionCheck, Fault, FaultKind, QuarantineCause, Reason};
 use crate::quorum::{InvalidMarker, Moment, Verdict};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,8 @@ impl Voter {
                 let mut detail = format!("for another {:.1?}", now.until(end));
                 if self.is_sole_group && self.cause.may_be_first_use() {
                     detail.push_str(
-                        "; if the group is new, or `replicas` was just added to its URL, run \
+                        "; if the group has never been used, or all clients have just had `replicas` added \
+                         to its URL and it has not just restarted or failed over, run \
                          `quorumlock masters admit`",
                     );
                 }
@@ -88,10 +89,11 @@ impl Voter {
                     ),
                 )
             }
-            Verdict::Spoilt(InvalidMarker::Text) => (
-                FaultKind::BadMarker,
-                "the key quorumlock:member holds an invalid value".to_owned(),
-            ),
+            Verdict::Spoilt(InvalidMarker::Text) => {
+                let detail = "the key quorumlock:member holds an invalid value";
+                let fault = Fault::with_detail(FaultKind::BadMarker, detail);
+                return Err(fault.because(Reason::MalformedMarker));
+            }
         };
         Err(Fault::with_detail(kind, detail))
     }

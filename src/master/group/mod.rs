@@ -35,7 +35,7 @@ impl Group {
         let tag = match config.topology {
             Topology::Cluster => hash_tag(prefix).ok_or(
                 "in a Cluster all keys must share a slot, so the prefix needs a hash tag: a name \
-                 in braces, as in the prefix '{locks}:'",
+                 in braces, as in the prefix '{locks}:'. All clients must use the same prefix",
             )?,
             Topology::Single | Topology::Sentinel => &[],
         };

@@ -77,7 +77,7 @@ fn headline(started: &Started, servers: &Servers) -> String {
         }
         _ => format!(
             "{what} in {dir}: {revived} had died and {was} restarted empty; \
-             clients quarantine {it} for 60s, or until `quorumlock masters admit`"
+             clients quarantine {it} for 60s"
         ),
     }
 }

@@ -125,7 +125,7 @@ fn quarantine() {
   master 1 (@1): quarantined after a restart or first start (for another …s)
   master 2 (@2): out of memory (OOM …)
   hint: wait for the lock; quarantine ends after the maximum TTL
-  hint: free memory on the server, or raise its limit"#,
+  hint: raise the server's memory limit, or move other data off it; a flush or eviction would delete locks"#,
     );
 }
 
@@ -154,7 +154,7 @@ fn missing_permission() {
         69,
         r#"no quorum for "k" (needs 1 of 1 masters)
   master 1 (@1): permission denied (NOPERM …)
-  hint: grant the user the permissions that locks need"#,
+  hint: is the prefix missing, or different from that of the other clients? Locks under different prefixes do not exclude each other. Only if it is the same, grant the user the keys that locks need"#,
     );
 }
 
@@ -218,7 +218,7 @@ fn no_masters() {
         &output(bare(), words(ACQUIRE)),
         2,
         r#"no masters were given: use --masters redis://HOST:PORT,… (QUORUMLOCK_MASTERS) or --masters-file (QUORUMLOCK_MASTERS_FILE)
-  hint: for temporary local masters, run eval "$(quorumlock masters start)""#,
+  hint: use the masters of your other clients; only for a trial on this host, run eval "$(quorumlock masters start)""#,
     );
 }
 

@@ -233,7 +233,8 @@ def _tagged_prefix(key: bytes) -> bytes:
         return found[0]
     raise InvalidArgument(
         f"on a Cluster, the name {key!r:.200} needs a hash tag with text after it, as in"
-        " '{locks}:name', because the keys that protect a lock must share its slot"
+        " '{locks}:name', because the keys that protect a lock must share its slot; clients"
+        " exclude each other only under the same name, so stop any that use the old one first"
     )
 
 
