@@ -23,3 +23,19 @@ pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<std::time::Duration> {
     };
     age.filter(|_| guard.is_held())
 }
+
+/// As [`Redlock::repair_masters`](crate::Redlock::repair_masters), and calls `before_waiting` unless
+/// it fails without waiting for any quarantine.
+///
+/// # Errors
+/// As for `repair_masters`.
+///
+/// # Cancel safety
+/// As for `repair_masters`.
+pub async fn repair_masters(
+    redlock: &crate::Redlock,
+    accept_loss: bool,
+    before_waiting: impl FnOnce(),
+) -> Result<Vec<crate::MasterAnswer>, crate::Error> {
+    redlock.repair(accept_loss, before_waiting).await
+}

@@ -85,6 +85,8 @@ queries! {
     Diagnose = diagnose(policy: RestartPolicy) -> Vec<Diagnosis>;
     Admit = admit(masters: Members) -> Vec<Answer>;
     SetMaxTtl = set_max_ttl(ttl: Duration) -> Vec<Answer>;
+    /// Each master's answer to `SCAN`, if their refusals doom a repair.
+    ScanRefusals = scan_refusals(accept_loss: bool) -> Option<Vec<Answer>>;
     RepairAll = repair_all(accept_loss: bool) -> Vec<Answer>;
     /// `None` if a master may have been admitted.
     RepairUnmarked = repair_unmarked() -> Option<Vec<Answer>>;

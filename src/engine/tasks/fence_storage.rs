@@ -22,7 +22,7 @@ impl Repairs {
         cursor: u64,
         prefix: &[u8],
     ) -> Result<Page, Fault> {
-        let reply = self.engine.query(master, Page::scan(cursor)).await?;
+        let reply = self.scan(master, Page::scan(cursor)).await?;
         let page = Page::parse(&reply, prefix)?;
         if page.has_floors {
             self.check_floors(master)?;

@@ -136,6 +136,7 @@ impl Tasks {
             Diagnose(policy) => tasks.maintenance.diagnose(policy),
             Admit(masters) => tasks.maintenance.admit(masters),
             SetMaxTtl(ttl) => tasks.maintenance.set_max_ttl(ttl),
+            ScanRefusals(accept_loss) => tasks.repairs.scan_refusals(accept_loss),
             RepairAll(accept_loss) => tasks.repairs.repair_all(accept_loss),
             RepairUnmarked() => tasks.repairs.repair_unmarked(),
             BoundFences() => tasks.repairs.bound_fences(),

@@ -22,8 +22,9 @@ use super::admission::AdmissionDriver;
 use crate::answer::Answer;
 use crate::engine::shared::{Core, Membership, until};
 use crate::master::commands::parse;
+use crate::master::commands::scan::Page;
 use crate::master::restart::repair::{Repaired, earlier_floor};
-use crate::master::{Fault, FaultKind, REPAIR_KEY, ask, swap, swapped};
+use crate::master::{Fault, FaultKind, REPAIR_KEY, Reason, ask, swap, swapped};
 use crate::quorum::{CopyStage, Fence, Moment, RepairStep, RestartPolicy};
 use crate::sys::clock;
 use futures_util::future::{join_all, select};
@@ -153,6 +154,38 @@ impl Repairs {
             self.running.set(false);
             self.engine.progress.notify_waiters();
         }
+    }
+
+    /// Sends a `SCAN`. Its refusal has a remedy of its own, since locks do not need the command.
+    pub(super) async fn scan(&self, master: usize, scan: Cmd) -> Result<Value, Fault> {
+        let reply = self.engine.query(master, scan).await;
+        reply.map_err(|fault| match fault.kind() {
+            FaultKind::NoPermission => fault.because(Reason::ForbiddenScan),
+            _ => fault,
+        })
+    }
+
+    /// Returns the masters' refusals of `SCAN`, if [`repair_all`](Self::repair_all) would wait for a
+    /// quarantine only to fail by them.
+    pub(crate) async fn scan_refusals(&self, accept_loss: bool) -> Option<Vec<Answer>> {
+        let engine = &self.engine;
+        let all = engine.core.all_masters();
+
+        // With its loss accepted, a single master has nothing to copy or check.
+        if accept_loss && all.len() == 1 || !is_worth_waiting(&engine.core.memberships()) {
+            return None;
+        }
+
+        let probe = async |master| match self.scan(master, Page::scan(0)).await {
+            Err(fault) if fault.kind() == FaultKind::NoPermission => Answer::Failed(fault),
+            _ => Answer::Unanswered,
+        };
+        let answers = join_all(all.iter().map(probe)).await;
+
+        // The repair always scans the first quorum. It may do without the other masters.
+        let mut scanned = answers.iter().take(engine.quorum_config.quorum());
+        let must_fail = scanned.any(|answer| matches!(answer, Answer::Failed(_)));
+        must_fail.then_some(answers)
     }
 
     /// Waits until no master is quarantined, repairs all of them, and gives each the highest counters.

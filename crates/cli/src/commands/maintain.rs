@@ -1,5 +1,6 @@
 //! The `masters` subcommands that change the configured masters.
 
+use quorumlock::__private::repair_masters;
 use quorumlock::{Answer as Reply, FaultKind, MasterAnswer, Membership, Redlock, Restarts};
 use serde_json::json;
 
@@ -59,7 +60,8 @@ async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Fail
     })
 }
 
-async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer>, Failure> {
+/// Says which quarantines a repair is about to wait for.
+fn announce_waits(redlock: &Redlock) {
     let memberships = redlock.memberships();
     let must_fail = [
         Membership::Unknown,
@@ -81,10 +83,15 @@ async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer
             ));
         }
     }
+}
+
+async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer>, Failure> {
+    let result = repair_masters(redlock, accept_loss, || announce_waits(redlock)).await;
     if accept_loss {
-        return Ok(redlock.repair_masters_accepting_loss().await?);
+        return Ok(result?);
     }
-    redlock.repair_masters().await.map_err(|error| {
+
+    result.map_err(|error| {
         // Accepting a loss helps with no other fault.
         let is_loss = error.masters().iter().all(|master| match master.answer() {
             Reply::Failed(fault) => fault.kind() == FaultKind::Unrepaired,

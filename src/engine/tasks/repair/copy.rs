@@ -50,7 +50,10 @@ impl Copier<'_> {
                 let key = counter_of(&page.locks[index]);
                 let master = source + 1;
                 let key = key.escape_ascii();
-                fault.explained(&format!("set or delete {key} on master {master}"))
+                fault.explained(&format!(
+                    "set {key} on master {master} to at least the last token that was issued; \
+                     deleting it can make tokens repeat"
+                ))
             };
             let value = parse_counter(&reply[0])
                 .map_err(with_remedy)?

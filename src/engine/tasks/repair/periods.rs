@@ -10,11 +10,8 @@ use crate::master::commands::counters::raise_keys;
 use crate::master::commands::parse;
 use crate::master::commands::period::{as_witness, witness_record};
 use crate::master::commands::scan::{scan, scanned};
-use crate::master::{Fault, FaultKind, PERIOD_PATTERN, ask, period_record_of};
+use crate::master::{Fault, FaultKind, PERIOD_PATTERN, Reason, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
-
-const NOT_PERMITTED: &str = "the records of periodic jobs were not repaired; that needs \
-                             ~quorumlock:done:* and ~quorumlock:periods, or the prefix of those jobs";
 
 impl Repairs {
     /// Without the permissions this does nothing, and the jobs stay refused.
@@ -24,33 +21,47 @@ impl Repairs {
         };
 
         let mut is_permitted = false;
+        let mut refusal = None;
         // The second is for users who can read only that record.
         for scope in [self.widest_scope(), Scope::OwnPrefix] {
             match self.copy_periods(target, marker, scope).await {
-                Err(fault) if fault.kind() == FaultKind::NoPermission => {}
+                Err(fault) if fault.kind() == FaultKind::NoPermission => refusal = Some(fault),
                 Err(fault) => return Err(fault),
                 Ok(()) if self.engine.core.settings.prefix.is_empty() => return Ok(()),
                 Ok(()) => is_permitted = true,
             }
         }
 
-        if !is_permitted {
-            self.engine.notice(NOT_PERMITTED);
+        if let Some(refusal) = refusal.filter(|_| !is_permitted) {
+            self.report_refusal(&refusal);
         }
         Ok(())
     }
 
     /// Raises the records of all other masters to those of `source`, and makes none of them a witness.
     pub(super) async fn copy_periods_to_all(&self, source: usize) -> Result<(), Fault> {
-        for scope in [self.widest_scope(), Scope::OwnPrefix] {
-            match self.copier_to_all(source, scope)?.copy_periods().await {
-                Err(fault) if fault.kind() == FaultKind::NoPermission => {}
-                result => return result.map(drop),
-            }
-        }
+        let is_refusal = |fault: &Fault| fault.kind() == FaultKind::NoPermission;
+        let copy = async |scope| self.copier_to_all(source, scope)?.copy_periods().await;
 
-        self.engine.notice(NOT_PERMITTED);
+        let result = match copy(self.widest_scope()).await {
+            Err(fault) if is_refusal(&fault) => copy(Scope::OwnPrefix).await,
+            result => result,
+        };
+        match result {
+            Err(fault) if is_refusal(&fault) => self.report_refusal(&fault),
+            result => return result.map(drop),
+        }
         Ok(())
+    }
+
+    fn report_refusal(&self, refusal: &Fault) {
+        let needed = match Reason::of(refusal) {
+            Some(Reason::ForbiddenScan) => "+scan",
+            _ => "~quorumlock:done:* and ~quorumlock:periods, or the prefix of those jobs",
+        };
+        self.engine.notice(format!(
+            "the records of periodic jobs were not repaired; that needs {needed}"
+        ));
     }
 
     async fn copy_periods(&self, target: usize, marker: Marker, scope: Scope) -> Result<(), Fault> {
@@ -111,7 +122,7 @@ impl Copier<'_> {
         let mut cursor = 0;
         loop {
             let page = scan(cursor, PERIOD_PATTERN);
-            let (next, mut keys) = scanned(&engine.query(source, page).await?)?;
+            let (next, mut keys) = scanned(&self.repairs.scan(source, page).await?)?;
             keys.retain(|key| key.starts_with(&prefix));
 
             let replies = self.read(keys.iter().map(get).collect()).await?;
