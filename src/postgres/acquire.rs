@@ -14,10 +14,11 @@ use crate::answer::Answer;
 use crate::engine::OnRefusal;
 use crate::error::names::Resources;
 use crate::error::{Blocker, Error};
-use crate::master::{Fault, FaultKind};
+use crate::master::{Fault, FaultKind, Reason};
 use crate::quorum::{AcquireOutcome, BadInput, Drift, Lease, Moment, Retry};
 use crate::sys::{clock, lock, random};
 use crate::telemetry::{AcquireTrace, Purpose, Votes, long_wait};
+use futures_util::TryFutureExt;
 use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
@@ -512,7 +513,17 @@ impl<'a> Acquisition<'a> {
         &self,
         query: impl Future<Output = Result<T, Fault>>,
     ) -> impl Future<Output = Result<T, Fault>> {
-        with_timeout(self.time_left_with_grace().min(RESPONSE_TIMEOUT), query)
+        let is_late = self.is_late();
+        let result = with_timeout(self.time_left_with_grace().min(RESPONSE_TIMEOUT), query);
+        result.map_err(move |fault| match fault.kind() {
+            FaultKind::Timeout if is_late => late_request(),
+            _ => fault,
+        })
+    }
+
+    /// Whether a request that begins now gets less than the grace for its answer.
+    fn is_late(&self) -> bool {
+        self.time_left_with_grace() < GRACE
     }
 
     /// How much longer the request can queue for a connection, and still has the time to open one.
@@ -551,6 +562,12 @@ impl<'a> Acquisition<'a> {
     fn waited(&self) -> Duration {
         clock::now().since(self.began)
     }
+}
+
+/// The timeout of a [late](Acquisition::is_late) request, which says nothing about the server.
+fn late_request() -> Fault {
+    let detail = "the wait had already ended, so the request had too little time for an answer";
+    Fault::with_detail(FaultKind::Timeout, detail).because(Reason::LateRequest)
 }
 
 /// Runs beside a wait, which may be in the local queue or in a long statement when the warning is due.

@@ -3,7 +3,7 @@
 use crate::support::completes;
 use crate::{RESPONSE_TIMEOUT, client, locks, ms, signal};
 use quorumlock::postgres::Locks;
-use quorumlock_masters::{Database, Postgres, Stopwatch, eventually};
+use quorumlock_masters::{Database, Postgres, Rule, Stopwatch, eventually};
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -59,6 +59,39 @@ async fn wait_timeout_names_the_holder() {
     assert!(error.to_string().contains("quorumlock \"job\""), "{error}");
     waiting_on_the_server(&database, "0");
     holder.release().await.unwrap();
+}
+
+/// The login goes on in the handle's own thread, but the lock is requested only after the wait.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_request_without_time_for_an_answer_does_not_blame_the_server() {
+    let server = Postgres::start();
+    let (relay, url) = crate::pool::relay_to(&server);
+    let locks = Locks::connect(url).await.unwrap();
+    let _has_the_open_connection = locks.lock("other").acquire().await.unwrap();
+    // No answer can then arrive within the timer's resolution.
+    relay.answers(Rule::Delay(ms(50)));
+
+    let sessions = "SELECT count(*) > 1 FROM pg_stat_activity WHERE state = 'idle'";
+    let request = locks.lock("free").wait(ms(100)).acquire();
+    let keep_thread_busy = async {
+        assert!(eventually(ms(60_000), || server.sql(sessions).unwrap() == "t"));
+        std::thread::sleep(ms(3_000));
+    };
+    let (result, ()) = tokio::join!(biased; request, keep_thread_busy);
+
+    let error = result.unwrap_err();
+    assert!(error.is_wait_timeout() && error.is_unreachable(), "{error}");
+    let text = error.to_string();
+    assert!(text.contains("too little time for an answer"), "{text}");
+    assert!(!text.contains("load"), "{text}");
+
+    // A server that had the whole wait is still suspected.
+    server.pause();
+    let result = locks.lock("free").wait(ms(1_000)).acquire().await;
+    server.resume();
+    let text = result.unwrap_err().to_string();
+    assert!(text.contains("the server's load"), "{text}");
 }
 
 /// Whichever wins the race, the lock is held only if the waiter reports success.

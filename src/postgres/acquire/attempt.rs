@@ -2,7 +2,7 @@
 //!
 //! Invariant: an attempt that fails or is cancelled leaves no lock on the server.
 
-use super::{Acquisition, Bounds, GRACE, MAX_TTL, Yielded};
+use super::{Acquisition, Bounds, GRACE, MAX_TTL, Yielded, late_request};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{bad_setting, with_timeout};
 use crate::postgres::fence;
@@ -109,15 +109,19 @@ impl Acquisition<'_> {
             let slot = self.slot().await?;
             // A whole crowd can get here at once, too late to use the logins that it would start.
             if self.time_left_with_grace().is_zero() {
-                return Err(Fault::new(FaultKind::Timeout));
+                return Err(late_request());
             }
             self.pool.checkout(slot).await
         });
         let limit = self.time_limit().saturating_add(GRACE);
+        let is_late = self.is_late();
         let result = self.pool.await_login(self.began, limit, checkout).await;
         let result = result.unwrap_or_else(|| {
-            let provider = self.pool.awaited_provider();
-            Err(provider.unwrap_or(Fault::new(FaultKind::Timeout)))
+            Err(match self.pool.awaited_provider() {
+                Some(provider) => provider,
+                None if is_late => late_request(),
+                None => Fault::new(FaultKind::Timeout),
+            })
         });
 
         // A stated limit refuses the request itself. A default one gives way, until the server refuses.
