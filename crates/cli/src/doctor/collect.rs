@@ -443,8 +443,8 @@ async fn unexpiring(conn: &mut Connection, prefix: &[u8]) -> QueryResult<Unexpir
     let mut found = Vec::new();
     for (key, value_start) in keys.into_iter().zip(value_starts) {
         if bytes(&value_start?).is_some_and(is_token) {
-            // Report the resource name rather than the key.
-            found.push(key.strip_prefix(prefix).unwrap_or(&key).to_vec());
+            // The remedy is DEL, and the name without its prefix would be another key.
+            found.push(key);
         }
     }
     Ok(UnexpiringKeys {

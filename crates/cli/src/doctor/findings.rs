@@ -3,6 +3,9 @@
 use super::readings::{Deployment, Info, Server};
 use crate::direct::QueryError;
 
+/// Follows every remedy that changes which servers clients use.
+pub(super) const CHANGING_THE_LIST: &str = "Clients with different lists of masters may not exclude each other, so add or remove only one at a time, as 'Changing the list of masters' in docs/operating.md describes.";
+
 /// Severity, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {

@@ -377,7 +377,7 @@ pub(super) struct Stall {
     pub(super) ago: Option<Duration>,
 }
 
-/// Resources whose keys hold a token, and never expire.
+/// Keys that hold a token, and never expire.
 #[derive(Clone, Debug, Default)]
 pub(super) struct UnexpiringKeys {
     pub(super) keys: Vec<Vec<u8>>,

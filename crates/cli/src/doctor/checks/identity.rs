@@ -5,7 +5,7 @@ use quorumlock::FaultKind;
 use quorumlock::config::Topology;
 
 use crate::doctor::findings::{
-    Finding, group_equal, list, named, on, undetermined, unknown, unreported,
+    CHANGING_THE_LIST, Finding, group_equal, list, named, on, undetermined, unknown, unreported,
 };
 use crate::doctor::readings::{Deployment, Info, Location, Master, Server, SpreadKeys};
 
@@ -43,7 +43,7 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
                 "Put the Sentinels' credentials in the URL: &sentinel_username=USER&sentinel_password=PASSWORD."
             }
             _ if error.reason == Some(Reason::NoHashTag) => {
-                "Give every client the same prefix with a hash tag: --prefix '{locks}:'."
+                "Give every client the same prefix with a hash tag. If others already lock on this Cluster, use theirs; otherwise choose one, such as --prefix '{locks}:'."
             }
             _ if error.reason == Some(Reason::SystemAuthorities) => {
                 "Repair that file, or trust the certificate's authority with --tls-ca."
@@ -56,7 +56,7 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
                 "Check the user's ACL permissions and the database number in the URL."
             }
             FaultKind::WrongPlace | FaultKind::Protocol => {
-                "Correct the URL: its scheme, port, group name or database number."
+                "Correct the URL: its scheme, port, group name or database number. All clients need the same."
             }
             FaultKind::Untrusted => {
                 "Trust the certificate's authority with --tls-ca, or pin it with ?tls_fingerprint= in the URL."
@@ -228,7 +228,7 @@ pub(super) fn replica(deployment: &Deployment) -> Vec<Finding> {
 fn replica_finding(masters: &[usize], what: String) -> Finding {
     Finding::danger("replica", masters, what).with_advice(
         "Replication is asynchronous, so a replica cannot vote. It still counts towards the quorum size.",
-        "List an independent master instead, or the whole group as one master: its primary with ?replicas=R, or a redis+sentinel:// URL.",
+        &format!("List an independent master instead, or the whole group as one master: its primary with ?replicas=R, or a redis+sentinel:// URL. {CHANGING_THE_LIST}"),
     )
 }
 

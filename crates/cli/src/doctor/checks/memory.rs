@@ -92,7 +92,7 @@ pub(super) fn head_room(deployment: &Deployment) -> Vec<Finding> {
             format!("Memory usage is {used}% of the host's memory, and maxmemory is unset, {who}.");
         Some(Finding::warning("head_room", &[index], what).with_advice(
             "If the host runs out of memory, it kills the server, which loses unpersisted data.",
-            "Set maxmemory to less than half of the host's memory, and maxmemory-policy noeviction.",
+            "First set maxmemory-policy noeviction, or a limit would evict locks. Add memory or move other data until the server uses less than half of the host's, and then set maxmemory to that half.",
         ))
     };
     let (what, fix) = (
@@ -226,7 +226,7 @@ pub(super) fn unexpiring(deployment: &Deployment) -> Vec<Finding> {
             names::show(key),
             on(deployment, indices)
         );
-        let fix = "Inspect it first: it may be application data. If it is an abandoned lock, delete it (DEL). The client that wrote it must set the expiry atomically (SET … NX PX).";
+        let fix = "Inspect it first: it may be application data. Only if it is a lock whose holder has stopped, delete it (DEL). The client that wrote it must set the expiry atomically (SET … NX PX).";
         // On a single master it could be application data that resembles a token.
         findings.push(if indices.len() > may_fail.max(1) {
             Finding::danger("endless", indices, what)

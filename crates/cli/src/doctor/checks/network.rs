@@ -1,6 +1,6 @@
 //! Checks topology and access: master count, shared hosts, databases, passwords and TLS.
 
-use crate::doctor::findings::{Finding, group_equal, on, unknown};
+use crate::doctor::findings::{CHANGING_THE_LIST, Finding, group_equal, on, unknown};
 use crate::doctor::readings::{Deployment, Master};
 use crate::durations::show;
 
@@ -17,7 +17,7 @@ pub(super) fn count(deployment: &Deployment) -> Vec<Finding> {
     } else if all == 1 {
         Finding::warning("count", &masters, "There is only one master.".to_owned()).with_advice(
             "No lock can be acquired while it is down, and a new client cannot tell an emptied server from a new one.",
-            "Use three masters to tolerate one failure, or five to tolerate two.",
+            &format!("Use three masters to tolerate one failure, or five to tolerate two. {CHANGING_THE_LIST}"),
         )
     } else if all % 2 == 0 {
         let what = format!("The number of masters is even ({all}).");
@@ -25,10 +25,8 @@ pub(super) fn count(deployment: &Deployment) -> Vec<Finding> {
             "{may_fail} may fail, the same as with {}, but every lock needs one more vote.",
             all - 1
         );
-        Finding::warning("count", &masters, what).with_advice(
-            &why,
-            "Add or remove a master. Change the list by only one at a time.",
-        )
+        Finding::warning("count", &masters, what)
+            .with_advice(&why, &format!("Use an odd number. {CHANGING_THE_LIST}"))
     } else {
         Finding::ok(
             "count",
@@ -80,7 +78,7 @@ pub(super) fn hosts(deployment: &Deployment) -> Vec<Finding> {
         };
         findings.push(Finding::warning("host", &indices, what).with_advice(
             why,
-            "Run each master on its own host, with independent disk and power.",
+            &format!("Run each master on its own host, with independent disk and power. {CHANGING_THE_LIST}"),
         ));
     }
     if findings.is_empty() && deployment.masters.iter().all(is_resolved) {
@@ -112,7 +110,7 @@ pub(super) fn database(deployment: &Deployment) -> Vec<Finding> {
     let what = format!("The URLs name different databases: {}.", parts.join(", "));
     vec![Finding::warning("database", &indices, what).with_advice(
         "Clients exclude each other only if they use the same database on each server, and a mismatch goes undetected.",
-        "Use the same database everywhere, preferably the default.",
+        "Make sure that every client has these same URLs. Another database has other keys, so to change one, first stop all clients and wait for the maximum TTL; fencing counters and the records of periodic jobs stay behind.",
     )]
 }
 
@@ -132,7 +130,7 @@ pub(super) fn access(deployment: &Deployment) -> Vec<Finding> {
         let what = format!("No password is required {}.", on(deployment, &open));
         findings.push(Finding::warning("access", &open, what).with_advice(
             "Anyone who can connect can delete locks or flush all data.",
-            "Create an ACL user with the permissions that locks need, and disable the default user: ACL SETUSER default off.",
+            "Create an ACL user with the permissions that locks need, and an administrator. Once every client logs in with a user name, disable the default user: ACL SETUSER default off.",
         ));
     }
     if findings.is_empty() && deployment.reached().next().is_some() {

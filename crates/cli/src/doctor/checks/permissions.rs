@@ -1,5 +1,6 @@
 //! Checks ACL permissions, and that the servers accept writes.
 
+use quorumlock::__private::Reason;
 use quorumlock::FaultKind;
 
 use crate::doctor::findings::{Finding, Level, group_equal, list, on, unknown};
@@ -10,6 +11,37 @@ fn is_forbidden(permission: &Permission) -> bool {
         .answer
         .as_ref()
         .is_err_and(|error| error.kind == FaultKind::NoPermission)
+}
+
+/// Whether the ACL refuses a lock's key, as it does if the prefix is missing or wrong.
+fn forbids_lock_key(server: &Server) -> bool {
+    let probes = server.permissions.iter();
+    let mut errors = probes
+        .filter(|permission| permission.purpose == Purpose::Locks)
+        .filter_map(|permission| permission.answer.as_ref().err());
+    errors.any(|error| error.reason == Some(Reason::ForbiddenKey))
+}
+
+/// Reports the masters that refuse a lock's key.
+///
+/// An ACL is all that stops a client with the wrong prefix, so granting the key is the last resort.
+fn lock_keys(deployment: &Deployment) -> Option<Finding> {
+    let refusing = deployment
+        .reached()
+        .filter(|(_, server)| forbids_lock_key(server));
+    let indices = Vec::from_iter(refusing.map(|(index, _)| index));
+    if indices.is_empty() {
+        return None;
+    }
+
+    let what = format!(
+        "The user lacks permission for lock keys with this prefix {}.",
+        on(deployment, &indices)
+    );
+    Some(Finding::danger("rights", &indices, what).with_advice(
+        "Locks cannot be acquired, extended or released there.",
+        "Is --prefix (QUORUMLOCK_PREFIX) missing, or different from that of the other clients? Locks under different prefixes do not exclude each other. If it is the same, and the user may lock only some names, try one with --like NAME. Only if that fails too, grant the keys of your locks, and run doctor again.",
+    ))
 }
 
 pub(super) fn writes(deployment: &Deployment) -> Vec<Finding> {
@@ -60,7 +92,11 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
                 .collect();
             (!commands.is_empty()).then(|| (index, list(&commands)))
         };
-        group_equal(deployment.reached().filter_map(of))
+        // The other keys contain the lock's, so with a wrong prefix their refusals mean nothing.
+        let servers = deployment
+            .reached()
+            .filter(|(_, server)| purpose == Purpose::Restarts || !forbids_lock_key(server));
+        group_equal(servers.filter_map(of))
     };
     let (what, fix) = ("the user's permissions", "Run doctor again.");
     let mut findings = unknown("rights", deployment, what, fix, |server| {
@@ -70,6 +106,7 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
             .filter_map(|permission| permission.answer.as_ref().err());
         errors.find(|error| matches!(error.kind, FaultKind::Timeout | FaultKind::ConnectionLost))
     });
+    findings.extend(lock_keys(deployment));
     for purpose in [
         Purpose::Locks,
         Purpose::Fences,
@@ -106,7 +143,7 @@ fn finding(
         Purpose::Locks => (
             "lock keys",
             "Locks cannot be acquired, extended or released there.",
-            "+set +get +del +pttl +pexpire +eval on the keys of your locks; --like NAME tries another name.",
+            "+set +get +del +pttl +pexpire +eval",
         ),
         Purpose::Fences => (
             "quorumlock:fence:*",

@@ -4,7 +4,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorumlock::{Diagnosis, Fault, FaultKind, Membership, Restarts};
+use quorumlock::__private::Reason;
+use quorumlock::{Diagnosis, Fault, FaultKind, Membership, QuarantineCause, Restarts};
 
 use crate::doctor::findings::{Finding, group_equal, named, on, unreported};
 use crate::doctor::pause::with_way_out;
@@ -59,7 +60,7 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
         let what = format!("No votes from {}: {cause}.", named(deployment, &indices));
         findings.push(Finding::danger("restarts", &indices, what).with_advice(
             "Without a valid marker and a common maximum TTL, clients cannot determine a safe quarantine period.",
-            "Use the same --max-ttl (QUORUMLOCK_MAX_TTL) on all clients, and correct the masters with `quorumlock masters set-max-ttl`. If another program wrote quorumlock:member, delete that key.",
+            remedy_for_marker(deployment, &indices),
         ));
     }
     findings.extend(waiting(deployment));
@@ -78,6 +79,26 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
     findings
 }
 
+/// The faults that keep these masters from voting.
+fn faults<'a>(deployment: &'a Deployment, indices: &[usize]) -> impl Iterator<Item = &'a Fault> {
+    let servers = deployment
+        .reached()
+        .filter(|(index, _)| indices.contains(index));
+    servers.filter_map(|(_, server)| server.diagnosis.fault.as_ref())
+}
+
+fn remedy_for_marker(deployment: &Deployment, indices: &[usize]) -> &'static str {
+    let is_malformed = |fault: &Fault| Reason::of(fault) == Some(Reason::MalformedMarker);
+    match faults(deployment, indices).any(is_malformed) {
+        true => {
+            "Stop the program that wrote quorumlock:member. Without that key a server can pass for a new one and skip its quarantine, so delete it only once the server has run for the maximum TTL without a failover or flush."
+        }
+        false => {
+            "Give this host the --max-ttl (QUORUMLOCK_MAX_TTL) of the other clients. Only if the masters differ from all clients, follow `quorumlock masters set-max-ttl --help`; a lower maximum shortens their quarantine."
+        }
+    }
+}
+
 /// Reports masters that will vote later: a warning while the rest form a quorum, otherwise a danger.
 fn waiting(deployment: &Deployment) -> Vec<Finding> {
     let left = |diagnosis: &Diagnosis| match diagnosis.membership {
@@ -93,7 +114,7 @@ fn waiting(deployment: &Deployment) -> Vec<Finding> {
     });
     let voting = deployment
         .diagnosed(|it| matches!(it.membership, Membership::Member | Membership::Unwatched));
-    let fix = remedy_for_waiting(deployment, voting.len() >= deployment.quorum());
+    let has_quorum = voting.len() >= deployment.quorum();
     let finding = |(indices, cause): (Vec<usize>, String)| {
         let waits = deployment
             .reached()
@@ -115,25 +136,27 @@ fn waiting(deployment: &Deployment) -> Vec<Finding> {
                 "A new deployment is usable immediately only if all its masters are reachable, and without --restarts strict. Otherwise it is treated like one that lost data.",
             ),
         };
-        let finding = match voting.len() < deployment.quorum() {
-            true => Finding::danger(
+        let finding = match has_quorum {
+            true => Finding::warning("restarts", &indices, what),
+            false => Finding::danger(
                 "restarts",
                 &indices,
                 format!("{what} No lock can be acquired until a quorum votes."),
             ),
-            false => Finding::warning("restarts", &indices, what),
         };
-        finding.with_advice(why, &fix)
+        finding.with_advice(why, &remedy_for_waiting(deployment, &indices, has_quorum))
     };
     group_equal(states).into_iter().map(finding).collect()
 }
 
-fn remedy_for_waiting(deployment: &Deployment, has_quorum: bool) -> String {
-    let mut fix = match deployment.masters.len() {
-        _ if deployment.is_sole_group() => "If the group is new, or replicas= was just added to its URL, run `quorumlock masters admit`. Otherwise wait.",
-        1 => "Wait: clients recover by themselves. If the server has never been used, run `quorumlock masters admit`.",
-        _ => "Wait: clients recover by themselves. Before you restart another master, run `quorumlock masters repair`. If the server has never been used, run `quorumlock masters admit`.",
-    }.to_owned();
+fn remedy_for_waiting(deployment: &Deployment, indices: &[usize], has_quorum: bool) -> String {
+    let mut fix = "Wait: clients recover by themselves.".to_owned();
+    if deployment.masters.len() > 1 {
+        fix.push_str(" Before you restart another master, run `quorumlock masters repair` as a user with +scan.");
+    }
+    if !faults(deployment, indices).any(shows_earlier_use) {
+        fix = format!("{fix} {}", admission(deployment, indices));
+    }
 
     // The remedies below are risky, and needless while locks are granted.
     if has_quorum {
@@ -143,6 +166,41 @@ fn remedy_for_waiting(deployment: &Deployment, has_quorum: bool) -> String {
         fix.push_str(" For development only, --restarts off skips the quarantine; locks and fencing tokens can then repeat.");
     }
     with_way_out(deployment, &fix)
+}
+
+/// Whether the cause of a quarantine rules out that the master is new.
+fn shows_earlier_use(fault: &Fault) -> bool {
+    use QuarantineCause::{Failover, Replacement, Restart, Resynchronization, SlotMigration};
+
+    matches!(
+        fault.quarantine_cause(),
+        Some(Restart | Failover | Resynchronization | SlotMigration | Replacement)
+    )
+}
+
+/// Says when and how to admit these masters, and no others.
+///
+/// A server that has restarted empty looks like a new one, so only the operator can tell them apart.
+fn admission(deployment: &Deployment, indices: &[usize]) -> String {
+    if deployment.is_sole_group() {
+        return "If the group has never been used, or all clients have just had replicas= added to its URL and it has not just restarted or failed over, run `quorumlock masters admit`.".to_owned();
+    }
+
+    // A new deployment is admitted in one command, or its fencing tokens jump.
+    let numbers = indices.iter().map(|index| (index + 1).to_string());
+    if deployment.diagnosed(|it| it.was_admitted).is_empty() {
+        let numbers = Vec::from_iter(numbers).join(" ");
+        return format!(
+            "If the deployment is new, so that no client has ever had a lock from these servers or from any that they replace, run `quorumlock masters admit {numbers}`."
+        );
+    }
+
+    let for_one = |number| {
+        format!(
+            "If master {number} has never been used, and has not taken another server's address or place in the list, run `quorumlock masters admit {number}`."
+        )
+    };
+    Vec::from_iter(numbers.map(for_one)).join(" ")
 }
 
 pub(super) fn unwatched(deployment: &Deployment) -> Vec<Finding> {
@@ -205,7 +263,7 @@ pub(super) fn periods(deployment: &Deployment) -> Vec<Finding> {
         );
         Finding::note("periods", what).with_advice(
             "An at-most-once job without a record is refused in such a period. Later periods and other locks are unaffected.",
-            "For each such job that has not run, `quorumlock forget JOB`.",
+            "For each such job that has not run in its current period, `quorumlock forget JOB`.",
         )
     };
     Vec::from_iter(from.filter(|from| *from > recent).map(finding))

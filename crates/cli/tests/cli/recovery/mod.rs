@@ -1,5 +1,6 @@
 //! After a loss that was noticed, the product is right again by itself.
 
+mod advice;
 mod cases;
 mod emptied;
 mod one_server;
