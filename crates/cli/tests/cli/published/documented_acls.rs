@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorumlock::redis;
 use quorumlock_masters::{Cluster, Group, SentinelGroup, Server};
 
-use super::rights::refusals;
+use super::rights::{create_user, published, refusals};
 use crate::support::{default_timeouts, output, words};
 
 fn docs() -> PathBuf {
@@ -136,6 +137,28 @@ fn the_documented_user_suffices_in_a_cluster() {
     let ([.., nodes], cluster) = (blocks(), Cluster::start(1));
     apply(&cluster, &nodes);
     exercise(&cluster.url(), "{locks}:", &cluster, || ());
+}
+
+#[test]
+fn only_the_documented_administrator_can_change_a_setting() {
+    let text = section("operating.md");
+    let mut spans = text.split('`');
+    let line = spans.find_map(|span| span.strip_prefix("user admin "));
+    let operator = published("operator");
+    // The published users have the same password.
+    let hash = operator.iter().find(|rule| rule.starts_with('#')).unwrap();
+    let admin = line.unwrap().replace("#HASH", hash);
+
+    let server = Server::start();
+    let may_configure = |name: &str, rules: &[&str]| {
+        let url = create_user(&server, name, rules, "");
+        let mut connection = redis::Client::open(url).unwrap().get_connection().unwrap();
+        let mut command = redis::cmd("CONFIG");
+        command.arg(&["SET", "maxmemory", "0"]);
+        command.exec(&mut connection).is_ok()
+    };
+    assert!(!may_configure("operator", &operator));
+    assert!(may_configure("admin", &words(&admin)));
 }
 
 /// A rule on another page is one of those above, or the same for every prefix.
