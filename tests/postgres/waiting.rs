@@ -76,6 +76,10 @@ async fn a_request_without_time_for_an_answer_does_not_blame_the_server() {
     let request = locks.lock("free").wait(ms(100)).acquire();
     let keep_thread_busy = async {
         assert!(eventually(ms(60_000), || server.sql(sessions).unwrap() == "t"));
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the blocked thread is the subject"
+        )]
         std::thread::sleep(ms(3_000));
     };
     let (result, ()) = tokio::join!(biased; request, keep_thread_busy);
