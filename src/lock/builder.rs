@@ -111,7 +111,7 @@ impl Builder {
         self
     }
 
-    /// Adds several masters.
+    /// Adds several masters. Their order must be the same in every process.
     pub fn masters<I>(mut self, masters: I) -> Self
     where
         I: IntoIterator,

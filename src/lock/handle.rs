@@ -41,6 +41,9 @@ impl Redlock {
     /// Returns once a quorum is connected and identified, or after one second. Unreachable masters
     /// are retried in the background.
     ///
+    /// The order of the masters must be the same in every process, or contended waits can time out.
+    /// So do not pass a `HashSet`.
+    ///
     /// # Errors
     /// - [`ErrorKind::BadConfiguration`]: no master, an invalid address, or two addresses of the
     ///   same server.

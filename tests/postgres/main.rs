@@ -9,6 +9,7 @@
 )]
 
 mod barriers;
+mod cancelled_statement;
 mod failover;
 mod hardened;
 #[cfg(feature = "tls")]

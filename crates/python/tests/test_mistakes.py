@@ -3,16 +3,20 @@
 import asyncio
 import contextlib
 import functools
+import socket
 import subprocess
 import sys
+import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import asyncpg
 import celery
 import click
 import dramatiq
 import huey
+import psycopg
 import pytest
 import taskiq
 import typer
@@ -329,6 +333,54 @@ def test_child_of_run_in_thread_keeps_the_lock_after_a_timeout(memory, state, tm
             assert (tmp_path / "ended").exists()
 
     asyncio.run(main())
+
+
+@contextlib.asynccontextmanager
+async def connect_with_late_cancellation(database):
+    """Yields a connection of asyncpg. A cancellation needs another one, which gets no answer."""
+    with tempfile.TemporaryDirectory() as folder, socket.socket(socket.AF_UNIX) as silent:
+        address = Path(folder, ".s.PGSQL.5432")
+        address.symlink_to(Path(database.partition("host=")[2], address.name))
+        db = await asyncpg.connect(host=folder, port=5432, user="postgres")
+
+        address.unlink()
+        silent.bind(str(address))
+        silent.listen()
+        try:
+            yield db
+        finally:
+            db.terminate()
+
+
+@row("an asyncpg statement in the block, and a timeout or cancellation")
+@pytest.mark.parametrize(("is_cured", "expected"), [(False, "free"), (True, "held")])
+def test_statement_outlives_the_lock_unless_it_is_shielded(
+    memory, state, database, key, is_cured, expected
+):
+    table = f"charges_{key}"
+    waiting = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 7 AND NOT granted"
+
+    async def charge(db):
+        async with memory.lock("k"):
+            await db.execute(f"INSERT INTO {table} SELECT FROM pg_advisory_xact_lock(7)")
+
+    async def shielded(db):
+        await asyncio.shield(charge(db))
+
+    async def main(gate):
+        async with connect_with_late_cancellation(database) as db:
+            call = shielded(db) if is_cured else charge(db)
+            await time_out(call, lambda: gate.execute(waiting).rowcount)
+            assert state() == expected
+
+            gate.execute("SELECT pg_advisory_unlock(7)")
+            async with memory.lock("k"):
+                servers.wait_until(lambda: gate.execute(f"SELECT FROM {table}").rowcount, "a row")
+
+    with psycopg.connect(database, autocommit=True) as gate:
+        gate.execute(f"CREATE TABLE {table} (); SELECT pg_advisory_lock(7)")
+        asyncio.run(main(gate))
+        gate.execute(f"DROP TABLE {table}")
 
 
 @row("`with pool, lock:` and `pool.submit`")
