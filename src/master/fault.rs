@@ -592,7 +592,7 @@ fn explain_wrong_place(answer: &str) -> &'static str {
     } else if lacks_select(answer) {
         "it has no databases, so it is a Sentinel or a proxy; list independent servers, or use redis+sentinel://"
     } else {
-        "it is a node of a cluster; list independent servers without cluster mode, or use redis+cluster://"
+        "it is a node of a cluster; list independent servers without cluster mode, or use redis+cluster://, on all clients alike"
     }
 }
 

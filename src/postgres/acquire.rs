@@ -481,7 +481,8 @@ impl<'a> Acquisition<'a> {
             .map(|address| format!(", from {address}"));
         let client = client.unwrap_or_default();
         error = error.because(&match collision {
-            Some(other) => format!("session {pid} holds {other}, which has the same number in PostgreSQL: rename one of them"),
+            Some(other) => format!("session {pid} holds {other}, which has the same number in PostgreSQL: rename one of them, after stopping all its clients"),
+            None if pid == 0 => "a prepared transaction holds it".to_owned(),
             None => format!("session {pid} holds it (application_name '{name}'){client}"),
         });
         error = error.blocked_by(holder.is_reader.then_some(match self.request.shared {

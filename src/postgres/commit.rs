@@ -49,7 +49,8 @@ pub(super) async fn commit(
     let text = |column| row.try_get::<usize, String>(column);
     if is_unreplicated {
         let detail = format!(
-            "{subject} needs the synchronous standby '{}'; hint: start it, or change synchronous_standby_names",
+            "{subject} needs the synchronous standby '{}'; hint: start it; \
+             if you remove it from synchronous_standby_names instead, a failover can lose such commits",
             text(1).map_err(from_limited_statement)?
         );
         return Err(Fault::with_detail(FaultKind::Unconfirmed, detail));

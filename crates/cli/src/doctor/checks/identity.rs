@@ -289,7 +289,7 @@ pub(super) fn mode(deployment: &Deployment) -> Vec<Finding> {
         };
         Finding::danger("mode", &indices, what).with_advice(
             why,
-            &format!("List independent standalone masters by their own addresses, or write {group} as one master."),
+            &format!("List independent standalone masters by their own addresses, or write {group} as one master. {CHANGING_THE_LIST}"),
         )
     };
     let (what, fix) = ("whether cluster mode is off", "Make sure that it is.");
