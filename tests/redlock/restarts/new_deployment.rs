@@ -115,12 +115,9 @@ async fn r25_masters_are_admitted_by_hand_one_by_one() {
     assert_eq!(granted, [true, false, true]);
     assert_eq!(marker(&fleet[1]), [""]);
     let redlock = connect_with(settings(fleet.urls(), secs(60))).await;
-    let reported = redlock.memberships();
-    assert_eq!(
-        (reported[0], reported[2]),
-        (Membership::Member, Membership::Member)
-    );
-    assert!(is_quarantined(reported[1]), "{reported:?}");
+    until(&redlock, 0, |is| is == Membership::Member).await;
+    until(&redlock, 2, |is| is == Membership::Member).await;
+    until(&redlock, 1, is_quarantined).await;
     let error = operator.admit_masters(&[3]).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
     fleet[1].kill();
