@@ -35,7 +35,10 @@ pub(super) fn clocks(deployment: &Deployment) -> Vec<Finding> {
     };
     let mut offsets: Vec<i128> = read().map(|(_, readings)| offset(&readings[1])).collect();
     offsets.sort_unstable();
-    let (what, fix) = ("the clock's offset and rate", "Allow TIME (+time).");
+    let (what, fix) = (
+        "the clock's offset and rate",
+        "Allow TIME (+time). Behind a proxy that answers it itself, check the servers' clocks directly.",
+    );
     let mut findings = unknown("clocks", deployment, what, fix, |server| {
         server.clock.as_ref().err()
     });
