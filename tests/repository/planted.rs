@@ -29,7 +29,7 @@ fn mutations() -> Vec<Mutation> {
     let code = |cell: &str| backticked(cell).concat();
     let mutation = |row: Vec<String>| Mutation {
         description: row[0].clone(),
-        path: format!("src/quorum/{}", code(&row[1])),
+        path: format!("src/{}", code(&row[1])),
         original: code(&row[2]),
         mutated: code(&row[3]),
         tests: backticked(&row[4]),
@@ -46,6 +46,7 @@ fn target_of(test: &str) -> Option<String> {
     let core_only = "-p quorumlock --no-default-features";
     match (components.next()?, components.next()?) {
         ("src", _) => Some(format!("{core_only} --lib")),
+        ("tests", "redlock") => Some("-p quorumlock --features testing --test redlock".to_owned()),
         ("tests", name) => Some(format!("{core_only} --test {name}")),
         ("crates", "lab") => Some("--profile simulation -p quorumlock-lab --lib".to_owned()),
         _ => None,

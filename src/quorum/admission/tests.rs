@@ -182,6 +182,33 @@ fn old_processes_without_a_marker_are_used_at_once_with_one_down() {
     assert_eq!(fixture.votes(NOW), [] as [usize; 0]);
 }
 
+/// A lock on a quorum of three may have its only other key on one master.
+#[test]
+fn an_old_empty_server_is_quarantined_if_any_other_master_may_have_a_lock() {
+    let editor = MarkerEditor::<Full>::new(config(3, RestartPolicy::Usual), None);
+    let mut empty = Observation::new(facts("now"), None);
+    empty.server.uptime = 2 * QUARANTINE;
+    empty.never_deleted = true;
+    let order = Order {
+        write: Write::Quarantine,
+        run_id: Some(empty.server.run_id),
+        longest_ttl: T,
+        quarantine: QUARANTINE,
+    };
+
+    for locks in [[false, false], [true, false], [false, true], [true, true]] {
+        let others = locks.map(|has_expiring_keys| Observation {
+            has_expiring_keys,
+            ..empty
+        });
+        let seen = editor.corroborate(empty, others);
+        let marker = editor.edit(0, order, &seen, &[]).unwrap();
+
+        let is_quarantined = marker.since.plus(QUARANTINE) > empty.server.time;
+        assert_eq!(is_quarantined, locks.contains(&true), "{locks:?}");
+    }
+}
+
 #[test]
 fn strict_waits_until_the_processes_are_old() {
     let mut fixture = Fixture::new(3, RestartPolicy::Strict, vec![None; 3]);

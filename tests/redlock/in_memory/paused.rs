@@ -143,3 +143,56 @@ async fn only_max_hold_frees_the_lock_of_a_guard_that_is_never_dropped() {
     let _next = masters.lock("b").wait(secs(9)).acquire().await.unwrap();
     assert!(!forgotten.is_held());
 }
+
+/// A rival has the lock on two masters. One of them restarts empty while a probe waits for the third.
+#[tokio::test(start_paused = true)]
+async fn a_master_that_restarts_during_a_probe_does_not_vote() {
+    // The key decides which master is probed, and a random backoff when.
+    for (probed, offset) in (0..3).flat_map(|probed| (1..40).map(move |offset| (probed, offset))) {
+        let builder = Redlock::builder().without_fair_waiting().without_wake_ups();
+        let builder = builder.retry(ms(10), ms(10));
+        let masters = builder.in_memory_paused(3).await.unwrap();
+        let (restarted, intact) = ((probed + 1) % 3, (probed + 2) % 3);
+        for master in [restarted, intact] {
+            let set = ["SET", "a", "rival", "PX", "30000"];
+            masters.command(master, &set).unwrap();
+        }
+
+        let waiter = tokio::spawn(masters.lock("a").wait(ms(500)).acquire());
+        sleep(ms(offset)).await;
+        masters.hang(probed);
+        sleep(ms(4)).await;
+
+        masters.fail(restarted);
+        masters.command(restarted, &["FLUSHALL"]).unwrap();
+        sleep(ms(1)).await;
+        masters.recover(restarted);
+        sleep(ms(3)).await;
+        masters.recover(probed);
+
+        let result = waiter.await.unwrap();
+        assert!(result.is_err(), "two holders: {:?}", masters.memberships());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_is_ready_is_not_polled_after_a_loss() {
+    let masters = masters().await;
+    let other = masters.another().await.unwrap();
+
+    // A random choice between the loss and the work would be right in half of the rounds.
+    for _ in 0..40 {
+        let lock = masters.lock("a").ttl(secs(1)).without_watchdog();
+        let mut run = Box::pin(lock.while_held(async |_| {
+            sleep(ms(500)).await;
+            panic!("the work goes on beside the next holder");
+        }));
+
+        // The task is starved from here until the next holder has the lock.
+        timeout(ms(100), &mut run).await.unwrap_err();
+        let next = other.lock("a").acquire().await.unwrap();
+
+        assert!(run.await.unwrap_err().is_lost());
+        next.release().await.unwrap();
+    }
+}
