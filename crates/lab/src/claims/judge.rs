@@ -23,8 +23,6 @@ pub struct Judge {
     model: LockModel,
     /// See [`tolerating_repeats`](Self::tolerating_repeats).
     tolerates_repeats: bool,
-    /// Whether the histories come from real servers, where the simulator's limits do not apply.
-    is_real: bool,
     /// A lower event limit than the simulator's.
     max_events: Option<usize>,
     holds: Vec<Hold>,
@@ -73,7 +71,10 @@ impl Judge {
     pub(crate) fn after(fence: u64) -> Self {
         Self {
             first_fence: fence,
-            is_real: true,
+            model: LockModel {
+                is_real: true,
+                ..LockModel::default()
+            },
             ..Self::default()
         }
     }
@@ -205,7 +206,7 @@ impl Judge {
 
     /// The limit at which the simulator stopped, if it did.
     fn limit_reached(&self, plan: &Plan, history: &History) -> Option<Reason> {
-        if self.is_real {
+        if self.model.is_real {
             None
         } else if self
             .max_events
@@ -246,13 +247,13 @@ impl Judge {
             // Requests stranded on an old connection block no client.
             FaultKind::Strand(..) => Duration::ZERO,
             // A soak test steps clocks back on purpose, which delays expiry by the same amount.
-            FaultKind::SetClock(_, by_ms) if self.is_real => {
+            FaultKind::SetClock(_, by_ms) if self.model.is_real => {
                 Duration::from_millis(by_ms.min(0).unsigned_abs())
             }
             // A step back lengthens the TTL that a waiter reads, but it sleeps one backoff at most.
             FaultKind::SetClock(_, by_ms) => Duration::from_millis(by_ms.min(0).unsigned_abs())
                 .min(quorumlock::quorum::Retry::default().long_pause(u32::MAX, u64::MAX)),
-            _ if !self.is_real && limits::is_permanent(kind, now, plan.setting.ends) => {
+            _ if !self.model.is_real && limits::is_permanent(kind, now, plan.setting.ends) => {
                 Duration::ZERO
             }
             _ => kind.lasts(),

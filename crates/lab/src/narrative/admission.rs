@@ -1,15 +1,11 @@
 //! Tells which masters a client lets vote, and which it quarantines.
 //!
-//! A history has the requests for a master's marker, but not what the client concluded. Its format
-//! and fingerprint are released, so the conclusions come from simulating the run again. They are
-//! used only if that gives the same events.
+//! A history has the requests for a master's marker. What the client concluded is an annotation.
 
 use super::grouping::Bundle;
 use super::narrator::Narrator;
 use super::sentence::{client, moment};
-use crate::ablation;
-use crate::history::{Event, EventKind, History, RequestKind};
-use crate::plan::{LockModel, Plan};
+use crate::history::{Event, History, RequestKind};
 use crate::simulator::{AdmissionResult, Eligibility};
 use crate::time::Time;
 use std::collections::BTreeMap;
@@ -22,25 +18,6 @@ pub(crate) struct Quarantine {
     pub(crate) event: usize,
     pub(crate) from: Time,
     pub(crate) until: Time,
-}
-
-/// The clients' conclusions in a scenario's run, in the order of its events. Other runs have none.
-pub(crate) fn admission_results(
-    plan: &Plan,
-    model: &LockModel,
-    history: &History,
-) -> Vec<AdmissionResult> {
-    let is_reply = |event: &Event| matches!(event.what, EventKind::Heard(message, _) if message.kind == RequestKind::Admit);
-    if !model.is_scenario || !history.events.iter().any(is_reply) {
-        return Vec::new();
-    }
-
-    let mut repeated = History::default();
-    let results = ablation::simulator(model.without)(plan, model, &mut repeated);
-    match repeated.events == history.events {
-        true => results,
-        false => Vec::new(),
-    }
 }
 
 /// Each master's quarantines. Clients learn of one at different times, so overlapping ones are merged.
@@ -100,10 +77,9 @@ impl Narrator<'_> {
     fn eligibility(&self, bundle: &Bundle, asked: &[u8]) -> String {
         // A master can be asked several times, and its last reply counts.
         let results = bundle.events.iter().filter_map(|event| {
-            let found = self
-                .admissions
-                .binary_search_by_key(event, |result| result.event);
-            found.ok().map(|index| self.admissions[index])
+            let admissions = &self.annotations.admissions;
+            let found = admissions.binary_search_by_key(event, |result| result.event);
+            found.ok().map(|index| admissions[index])
         });
         let latest: BTreeMap<u8, Eligibility> = results
             .map(|result| (result.master, result.eligibility))

@@ -1,12 +1,14 @@
 //! Pairs requests with their replies.
 //!
-//! A history identifies a message only by attempt, master and kind. Identical in-flight messages
-//! are assumed to arrive in FIFO order, as on one connection. If the older one is stranded on a
-//! broken connection, the newer one arrives first.
+//! A history identifies a message only by attempt, master and kind. The simulator's annotations say
+//! which request it belongs to. Without them, identical in-flight messages are assumed to arrive in
+//! FIFO order, as on one connection. If the older one is stranded on a broken connection, the newer
+//! one arrives first.
 
 use super::sentence::{Sentence, client, exact, master, moment};
 use crate::history::{Effect, EventKind, History, Message, RequestKind, TokenId};
 use crate::plan::{FaultKind, Plan};
+use crate::simulator::Annotations;
 use crate::time::Time;
 use std::collections::BTreeMap;
 
@@ -25,6 +27,10 @@ pub struct Exchange {
     pub holder: Option<TokenId>,
     /// The key's new expiry, if this request set or extended it.
     pub until: Option<Time>,
+    /// The master's fencing counter before and after the request, if the run shows counters.
+    pub(super) counter: Option<(u64, u64)>,
+    /// The index of the event in which the client received the reply.
+    heard_in: Option<usize>,
     /// The master's process ended before the request arrived.
     is_lost: bool,
     /// A `Count` request queries permits or a period in this run, rather than the fencing counter.
@@ -41,44 +47,71 @@ pub(super) struct Exchanges {
     unanswered: BTreeMap<(TokenId, u8, u8), Vec<usize>>,
     /// Each master's key and expiry after the events so far.
     keys: Vec<Option<(TokenId, Time)>>,
+    /// Each master's fencing counter after the events so far. Empty if the run shows none.
+    counters: Vec<u64>,
     /// The (client, master) pairs that currently have stranded requests.
     stranded: Vec<(u8, u8)>,
     reads_state: bool,
 }
 
 impl Exchanges {
-    pub(super) fn pair(plan: &Plan, history: &History, reads_state: bool) -> Self {
+    pub(super) fn pair(
+        plan: &Plan,
+        history: &History,
+        annotations: &Annotations,
+        reads_state: bool,
+    ) -> Self {
         let mut paired = Self {
             keys: vec![None; plan.setting.masters],
+            counters: annotations.initial_counters.clone(),
             reads_state,
             ..Self::default()
         };
-        for event in &history.events {
-            let exchange = paired.take(plan, event.at, event.what);
+        for (index, event) in history.events.iter().enumerate() {
+            if let Some(change) = annotations.counter_change(index) {
+                paired.counters[usize::from(change.master)] = change.to;
+            }
+            let exchange = paired.take(plan, annotations, event.at, event.what);
             paired.by_event.push(exchange);
         }
         paired
     }
 
     /// Applies one event, and returns the index of the exchange that it belongs to.
-    fn take(&mut self, plan: &Plan, at: Time, what: EventKind) -> Option<usize> {
+    fn take(
+        &mut self,
+        plan: &Plan,
+        annotations: &Annotations,
+        at: Time,
+        what: EventKind,
+    ) -> Option<usize> {
+        let event = self.by_event.len();
+        let sent = annotations.requests.get(&event);
+        let known = sent.and_then(|sent| self.by_event[*sent]);
+
         match what {
             EventKind::Sent(message) => Some(self.begin(message, Some(at))),
             EventKind::Done(message, effect) => {
                 let open = |exchange: &Exchange| exchange.done.is_none() && !exchange.is_lost;
                 let link = (message.token.client, message.master);
-                let index = self.find(message, self.stranded.contains(&link), open);
+                let is_stranded = self.stranded.contains(&link);
+                let index = known.unwrap_or_else(|| self.find(message, is_stranded, open));
                 let key = self.keys.get(usize::from(message.master)).copied();
                 let key = key.flatten().filter(|(_, until)| at <= *until);
                 self.all[index].done = Some((at, effect));
                 self.all[index].holder = key.map(|(holder, _)| holder);
+
+                let after = self.counters.get(usize::from(message.master)).copied();
+                let before = annotations.counter_change(event).map(|change| change.from);
+                self.all[index].counter = after.map(|after| (before.unwrap_or(after), after));
                 Some(index)
             }
             EventKind::Heard(message, _) => {
                 // Keep the result from `Done`: a reply does not identify the key's owner.
                 let open =
                     |exchange: &Exchange| exchange.heard.is_none() && exchange.done.is_some();
-                let index = self.find(message, false, open);
+                let index = known.unwrap_or_else(|| self.find(message, false, open));
+                self.all[index].heard_in = Some(event);
                 self.all[index].heard = Some(at);
                 self.unanswered_of(message).retain(|other| *other != index);
                 Some(index)
@@ -133,6 +166,8 @@ impl Exchanges {
             heard: None,
             holder: None,
             until: None,
+            counter: None,
+            heard_in: None,
             is_lost: false,
             reads_state: self.reads_state,
         });
@@ -185,6 +220,17 @@ impl Exchange {
         })
     }
 
+    /// Whether the master did what was asked.
+    pub(super) fn succeeded(&self) -> bool {
+        matches!(self.done, Some((_, Effect::Yes | Effect::ToAnother(_))))
+    }
+
+    /// The index of the event in which the client received the reply, if that precedes `limit`.
+    pub(super) fn heard_before(&self, limit: Option<usize>) -> Option<usize> {
+        self.heard_in
+            .filter(|heard| limit.is_none_or(|limit| *heard < limit))
+    }
+
     /// The verb phrase for the client's request.
     fn request(&self) -> String {
         let m = master(self.message.master);
@@ -194,8 +240,12 @@ impl Exchange {
             RequestKind::Extend => format!("asks {m} to extend the lock"),
             RequestKind::Release => format!("asks {m} to delete its key"),
             RequestKind::Undo => format!("sends a rollback to {m}"),
-            RequestKind::Raise | RequestKind::Spread => {
-                format!("sends the new fencing token to {m}")
+            RequestKind::Raise => format!("asks {m} to raise its fencing counter"),
+            RequestKind::Spread if self.message.token.attempt == 0 => {
+                format!("asks {m} to restore its fencing counter")
+            }
+            RequestKind::Spread => {
+                format!("asks {m} in the background to raise its fencing counter")
             }
             RequestKind::Count if self.reads_state => format!("queries {m}"),
             RequestKind::Count => format!("reads the fencing counter on {m}"),
@@ -219,6 +269,10 @@ impl Exchange {
             Some(until) => format!(" until {}", moment(until)),
             None => String::new(),
         };
+        if let Some(text) = self.describe_counter(effect, &until) {
+            return text;
+        }
+
         match (self.message.kind, effect) {
             (RequestKind::Set, Effect::Yes) => format!("grants it{until}"),
             (RequestKind::Set, Effect::Foreign) => format!("refuses: held by {whose}"),
@@ -228,13 +282,13 @@ impl Exchange {
                 format!("keeps the key{until}")
             }
             (RequestKind::Release | RequestKind::Undo, Effect::Yes) => "deletes the key".to_owned(),
-            (RequestKind::Raise | RequestKind::Spread, Effect::Yes) => "stores it".to_owned(),
+            (RequestKind::Raise | RequestKind::Spread, Effect::Yes) => "accepts".to_owned(),
             (RequestKind::Count | RequestKind::Admit | RequestKind::Listen, Effect::Yes) => {
                 "replies".to_owned()
             }
             (RequestKind::Admit, Effect::Missing) => "is taken for a new master".to_owned(),
             (RequestKind::Raise, Effect::Foreign) => {
-                "refuses: the lock is gone or the counter is higher".to_owned()
+                "refuses: the key is gone, or the counter is not lower".to_owned()
             }
             (RequestKind::Extend | RequestKind::Expire, Effect::ToAnother(other)) => {
                 format!("extends {}'s key instead{until}", client(other.client))
@@ -247,5 +301,28 @@ impl Exchange {
             (_, Effect::NoScript) => "fails: unknown script (NOSCRIPT)".to_owned(),
             (_, Effect::Full) => "fails: out of memory (OOM)".to_owned(),
         }
+    }
+
+    /// The verb phrase for a response that involves the fencing counter, if the run shows counters.
+    fn describe_counter(&self, effect: Effect, until: &str) -> Option<String> {
+        let (from, to) = self.counter?;
+        let has_key = self.holder == Some(self.message.token);
+
+        Some(match (self.message.kind, effect) {
+            // The grant to a client without fencing leaves the counter alone.
+            (RequestKind::Set, Effect::Yes) if from != to => {
+                format!("grants it{until} and counts {to}")
+            }
+            (RequestKind::Raise | RequestKind::Spread, Effect::Yes) if from != to => {
+                format!("raises it from {from} to {to}")
+            }
+            (RequestKind::Raise, Effect::Foreign) if !has_key => {
+                format!("no longer has the key, and leaves the counter at {to}")
+            }
+            (RequestKind::Raise, Effect::Foreign) => format!("refuses: it is already {to}"),
+            (RequestKind::Raise | RequestKind::Spread, Effect::Yes) => format!("leaves it at {to}"),
+            (RequestKind::Count, Effect::Yes) if !self.reads_state => format!("replies {to}"),
+            _ => return None,
+        })
     }
 }

@@ -53,16 +53,19 @@ impl Narrator<'_> {
 
     /// A clause that names the node whose write of this kind nobody confirms, or nothing.
     pub(super) fn unconfirmed(&self, bundle: &Bundle, kind: RequestKind) -> String {
-        let is_unconfirmed = |exchange: &&Exchange| {
-            let node = exchange.message.master;
-            matches!((self.group_of(node), exchange.done), (Some(group), Some((at, Effect::Yes)))
-                if exchange.heard.is_none() && self.followed(group, at) != node)
-        };
-        let found = self.exchanges(bundle, kind).find(is_unconfirmed);
+        let mut writes = self.exchanges(bundle, kind);
+        let found = writes.find(|write| self.is_unconfirmed(write));
         found.map_or(String::new(), |exchange| {
             let node = master(exchange.message.master);
             format!("; no replica confirms the write on {node} (WAIT)")
         })
+    }
+
+    /// Whether a node of the group executed this write while no replica followed it.
+    pub(super) fn is_unconfirmed(&self, write: &Exchange) -> bool {
+        let node = write.message.master;
+        matches!((self.group_of(node), write.done), (Some(group), Some((at, Effect::Yes)))
+            if write.heard.is_none() && self.followed(group, at) != node)
     }
 
     /// The new and the old primary, if the fault promotes the group's replica.

@@ -5,7 +5,7 @@
 
 use super::exchange::Exchanges;
 use crate::history::{Event, EventKind, History, Message, RequestKind, TokenId};
-use crate::plan::Plan;
+use crate::plan::{FaultKind, Plan};
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -108,7 +108,7 @@ pub(super) fn bundle(plan: &Plan, history: &History, exchanges: &Exchanges) -> V
     for (index, event) in history.events.iter().enumerate() {
         let bundle = match exchanges.by_event[index] {
             Some(exchange) => bundler.place_message(exchange, event),
-            None => bundler.place_event(event),
+            None => bundler.place_event(event, &history.events[..index]),
         };
         let is_heard = matches!(event.what, EventKind::Heard(..));
         let bundle = &mut bundler.bundles[bundle];
@@ -199,7 +199,11 @@ impl Bundler<'_> {
                     .filter(|last| self.bundles[*last].at == at)
                     .unwrap_or_else(|| self.open(topic, at))
             }
-            RequestKind::Heal => self.of(Topic::Extension(token), at),
+            RequestKind::Heal => {
+                let topic = Topic::Extension(token);
+                self.latest(topic, |bundle| !bundle.exchanges.is_empty())
+                    .unwrap_or_else(|| self.open(topic, at))
+            }
             RequestKind::Set
             | RequestKind::Undo
             | RequestKind::Raise
@@ -214,7 +218,7 @@ impl Bundler<'_> {
         decided.unwrap_or_else(|| self.of(Topic::Attempt(token), at))
     }
 
-    fn place_event(&mut self, event: &Event) -> usize {
+    fn place_event(&mut self, event: &Event, earlier: &[Event]) -> usize {
         let at = event.at;
         match event.what {
             EventKind::Tries(token) => self.open(Topic::Attempt(token), at),
@@ -228,12 +232,19 @@ impl Bundler<'_> {
             }
             EventKind::Extended(token, _) => {
                 let topic = Topic::Extension(token);
-                let extension = self.latest(topic, |bundle| bundle.ended.is_none());
+                // A stopped clock moves the end of the validity, but concludes no extension.
+                let extension = self
+                    .latest(topic, |bundle| bundle.ended.is_none())
+                    .filter(|_| !earlier.last().is_some_and(|last| self.stops_a_clock(last)));
                 let extension = extension.unwrap_or_else(|| self.open(topic, at));
                 self.bundles[extension].ended = Some(at);
                 extension
             }
-            EventKind::Lost(token, _) => self.open(Topic::Loss(token), at),
+            EventKind::Lost(token, _) => {
+                // Keys that are set from now on do not belong to an earlier extension.
+                self.by_topic.remove(&Topic::Extension(token));
+                self.open(Topic::Loss(token), at)
+            }
             EventKind::LetsGo(token) => self.open(Topic::Release(token), at),
             EventKind::Released(token, _) => self.end(Topic::Release(token), at),
             EventKind::Looked { token, .. } => self.open(Topic::Look(token), at),
@@ -263,6 +274,18 @@ impl Bundler<'_> {
                 unreachable!("every message belongs to an exchange")
             }
         }
+    }
+
+    fn stops_a_clock(&self, event: &Event) -> bool {
+        let EventKind::Struck(fault) = event.what else {
+            return false;
+        };
+        let kind = self
+            .plan
+            .faults
+            .get(usize::from(fault))
+            .map(|one| one.strike);
+        matches!(kind, Some(FaultKind::Suspend(..) | FaultKind::Freeze(..)))
     }
 
     /// Ends an attempt. A decision over half a TTL after its last event gets its own bundle.

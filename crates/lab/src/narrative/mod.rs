@@ -4,13 +4,18 @@
 //! group becomes a sentence (`narrator`). `steps` orders them and collapses repetition. Verdicts
 //! come from the [findings](crate::claims::Findings); this module checks nothing.
 
+#[cfg(test)]
+pub(crate) mod accuracy_tests;
 mod admission;
 mod exchange;
+mod extension;
 mod fault;
+mod fencing;
 mod group;
 mod grouping;
 mod narrator;
 mod repeat;
+mod replay;
 mod requests;
 pub(crate) mod sentence;
 mod settings;
@@ -21,9 +26,10 @@ mod summary;
 mod tests;
 mod work;
 
-pub(crate) use admission::{Quarantine, admission_results, quarantines};
+pub(crate) use admission::{Quarantine, quarantines};
 pub use exchange::Exchange;
 pub use fault::{is_alike, label, targets_of};
+pub(crate) use replay::Replay;
 pub use sentence::{Part, Sentence, Who, exact, moment, span};
 pub(crate) use settings::{describe_fault, drifting_clocks, rate};
 pub use settings::{details, setting};
@@ -44,7 +50,6 @@ use self::narrator::Narrator;
 use crate::claims::Findings;
 use crate::history::History;
 use crate::plan::{FaultKind, Plan};
-use crate::simulator::AdmissionResult;
 use std::fmt;
 
 /// A readable trace of a history, with the intervals needed to draw its timeline.
@@ -66,30 +71,32 @@ pub struct Narrative {
 
 /// Builds the trace of a history, marking the violations in `findings`.
 pub fn narrate(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
-    let admissions = admission_results(plan, &findings.model, history);
-    narrate_with(plan, history, findings, &admissions)
+    let replay = Replay::of(plan, &findings.model, history);
+    narrate_with(plan, history, findings, &replay)
 }
 
-/// Like [`narrate`], for a caller that also needs the [`admission_results`].
+/// Like [`narrate`], for a caller that also needs the [`Replay`].
 pub(crate) fn narrate_with(
     plan: &Plan,
     history: &History,
     findings: &Findings,
-    admissions: &[AdmissionResult],
+    Replay { model, annotations }: &Replay,
 ) -> Narrative {
-    let exchanges = Exchanges::pair(plan, history, !findings.model.is_ordinary());
+    let exchanges = Exchanges::pair(plan, history, annotations, !model.is_ordinary());
     let holds = spans::hold_intervals(plan, history);
     let keys = spans::keys(plan, history);
     let faults = spans::fault_intervals(plan, history);
     let narrator = Narrator {
         plan,
-        model: findings.model,
+        model: *model,
         history,
         exchanges: &exchanges.all,
         hold_intervals: &holds,
         keys: &keys,
         fault_intervals: &faults,
-        admissions,
+        newest_fences: &work::newest_fences(model, history),
+        milestones: &spans::milestones(plan, history),
+        annotations,
     };
     let summary = summary::summary(&narrator, findings);
     let steps = steps::steps(&narrator, findings, &exchanges);

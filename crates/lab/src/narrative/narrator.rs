@@ -3,15 +3,16 @@
 use super::exchange::Exchange;
 use super::fault;
 use super::grouping::{Bundle, Topic, late_threshold};
-use super::sentence::{Sentence, Who, capitalize, client, list, master, masters_among, moment};
-use super::spans::{FaultInterval, HoldInterval, KeyInterval, lasting};
+use super::sentence::{Sentence, Who, capitalize, client, list, masters_among, moment};
+use super::spans::{FaultInterval, HoldInterval, KeyInterval, Milestones, lasting};
+use super::work::NewestFence;
 use crate::claims::{Break, Claim};
-use crate::history::{Effect, Event, EventKind, History, RequestKind, TokenId};
+use crate::history::{Event, EventKind, History, RequestKind, TokenId};
 use crate::plan::{FaultKind, LockModel, LockStrategy, Persistence, Plan};
-use crate::simulator::AdmissionResult;
+use crate::simulator::Annotations;
 use crate::time::Time;
-use quorumlock::quorum::Loss;
-use std::collections::BTreeSet;
+use quorumlock::quorum::{Loss, quorum_of};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A history and the data derived from it.
 pub(super) struct Narrator<'a> {
@@ -25,8 +26,10 @@ pub(super) struct Narrator<'a> {
     pub(super) keys: &'a [KeyInterval],
     /// The intervals in which a fault was active.
     pub(super) fault_intervals: &'a [FaultInterval],
-    /// What the clients concluded from the masters' markers, if that is known.
-    pub(super) admissions: &'a [AdmissionResult],
+    pub(super) milestones: &'a BTreeMap<TokenId, Milestones>,
+    pub(super) newest_fences: &'a [NewestFence],
+    /// Empty unless the run could be simulated again.
+    pub(super) annotations: &'a Annotations,
 }
 
 impl Narrator<'_> {
@@ -47,7 +50,7 @@ impl Narrator<'_> {
                 let does = match (self.model.period, self.model.permits) {
                     (Some(_), _) => "asks the masters about the period",
                     (_, Some(_)) => "looks for a free permit",
-                    _ => "restores lost fencing counters",
+                    _ => &self.restoration(bundle),
                 };
                 format!("{} {does}", client(of))
             }
@@ -56,6 +59,7 @@ impl Narrator<'_> {
                 let keys = self.replicated_key(&kinds, bundle.at);
                 capitalize(&self.injection(&kinds, bundle.at))
                     + &keys.unwrap_or_else(|| self.keys_gone(bundle))
+                    + &self.counters_lost(bundle)
             }
             Topic::Recovery => self.recovery(bundle),
             Topic::Finish(of) => {
@@ -88,6 +92,25 @@ impl Narrator<'_> {
     /// `all five masters`, or their names.
     pub(super) fn masters(&self, masters: Vec<u8>) -> String {
         masters_among(masters, self.plan.setting.masters)
+    }
+
+    pub(super) fn milestones(&self, token: TokenId) -> Milestones {
+        self.milestones.get(&token).copied().unwrap_or_default()
+    }
+
+    /// Whether the client locks a single server and counts no votes.
+    pub(super) fn is_naive(&self, client: u8) -> bool {
+        let plan = self.plan.clients.get(usize::from(client));
+        plan.is_some_and(|plan| plan.recipe != LockStrategy::Quorumlock)
+            && !self.model.is_plain(client)
+    }
+
+    /// The number of votes that a client needs.
+    pub(super) fn quorum(&self, client: u8) -> usize {
+        match self.plan.clients.get(usize::from(client)) {
+            Some(plan) if !self.is_naive(client) => quorum_of(plan.list.len()),
+            _ => 1,
+        }
     }
 
     fn recovery(&self, bundle: &Bundle) -> String {
@@ -139,7 +162,7 @@ impl Narrator<'_> {
     }
 
     /// Names any other clients that rely on the lock at `at`.
-    fn rivals(&self, token: TokenId, at: Time) -> String {
+    pub(super) fn rivals(&self, token: TokenId, at: Time) -> String {
         let rivals = self
             .hold_intervals
             .iter()
@@ -150,70 +173,6 @@ impl Narrator<'_> {
             false if self.model.permits.is_some() => format!(", beside {rivals}"),
             false => format!(". It is also held by {rivals}"),
         }
-    }
-
-    pub(super) fn extension(&self, bundle: &Bundle, token: TokenId) -> String {
-        let a = client(token.client);
-        let until = self.events(bundle).filter_map(|event| match event.what {
-            EventKind::Extended(_, until) => Some(until),
-            _ => None,
-        });
-        let asked = self.exchanges(bundle, RequestKind::Extend).next().is_some();
-        let text = match (until.last(), asked) {
-            (Some(until), true) => format!("{a} extends the lock, {}", validity(until)),
-            // No extension was sent: the client's clock changed, or it resumed a lost lock.
-            (Some(until), false) => {
-                format!(
-                    "By its own clock, {a} holds the lock until {}",
-                    moment(until)
-                )
-            }
-            (None, _) if self.has_extended(bundle) => format!("{a} extends the key"),
-            (None, _) => {
-                let unconfirmed = self.unconfirmed(bundle, RequestKind::Extend);
-                format!("{a} fails to extend the lock: no quorum{unconfirmed}")
-            }
-        };
-        let recreated = self.exchanges(bundle, RequestKind::Heal);
-        let recreated = recreated.filter(|exchange| exchange.until.is_some());
-        let recreated: Vec<u8> = recreated.map(|exchange| exchange.message.master).collect();
-        let has = if recreated.len() == 1 { "has" } else { "have" };
-        let recreated = list(recreated.into_iter().map(master));
-        let mut hold_intervals = self.hold_intervals.iter();
-        // An overlap with an uninterrupted hold has already been reported.
-        let is_new = hold_intervals.any(|hold| hold.token == token && hold.from == bundle.until);
-        let rivals = match is_new {
-            true => self.rivals(token, bundle.until),
-            false => String::new(),
-        };
-        match recreated.is_empty() {
-            true => format!("{text}{rivals}"),
-            false => format!("{text}; {recreated} lacked the key and now {has} it{rivals}"),
-        }
-    }
-
-    /// Whether the extension succeeded from the holder's perspective.
-    pub(super) fn has_extended(&self, bundle: &Bundle) -> bool {
-        let mut events = self.events(bundle);
-        let is_recorded = events.any(|event| matches!(event.what, EventKind::Extended(..)));
-        // A client with a naive single-server lock counts no votes and records no `Extended` event.
-        let Topic::Extension(token) = bundle.topic else {
-            return is_recorded;
-        };
-        let plan = self.plan.clients.get(usize::from(token.client));
-        let by_hand = plan.is_some_and(|client| client.recipe != LockStrategy::Quorumlock)
-            && !self.model.is_plain(token.client);
-        let mut asked = self.exchanges(bundle, RequestKind::Extend);
-        is_recorded || by_hand && asked.any(|exchange| exchange.until.is_some())
-    }
-
-    /// Whether an extension succeeded without recreating a key or touching another client's.
-    pub(super) fn is_smooth_extension(&self, bundle: &Bundle) -> bool {
-        let harms = |exchange: &Exchange| matches!(exchange.done, Some((_, Effect::ToAnother(_))));
-        self.has_extended(bundle)
-            && self.exchanges(bundle, RequestKind::Extend).next().is_some()
-            && !self.exchanges(bundle, RequestKind::Extend).any(harms)
-            && self.exchanges(bundle, RequestKind::Heal).next().is_none()
     }
 
     fn loss(&self, bundle: &Bundle, token: TokenId) -> String {
@@ -400,7 +359,7 @@ impl Narrator<'_> {
     }
 }
 
-fn validity(until: Time) -> String {
+pub(super) fn validity(until: Time) -> String {
     match until {
         // A client with a naive single-server lock has no deadline.
         Time::NEVER => "without tracking its expiry".to_owned(),

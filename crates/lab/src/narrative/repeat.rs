@@ -33,14 +33,14 @@ impl Reported {
         match bundle.topic {
             Topic::Attempt(token) => {
                 self.holders.remove(&token.client);
-                if let Some(holder) = narrator.refused_because_of(bundle) {
+                if let Some(holder) = narrator.refused_because_of(bundle, token) {
                     self.holders.insert(token.client, holder);
                 }
                 if narrator.has_failed(bundle) {
                     self.failures.insert(narrator.attempt(bundle, token));
                 }
             }
-            Topic::Extension(token) if !narrator.has_extended(bundle) => {
+            Topic::Extension(token) if narrator.is_failed_extension(bundle, token) => {
                 self.failures.insert(narrator.extension(bundle, token));
             }
             _ => {}
@@ -51,7 +51,7 @@ impl Reported {
     fn again(&self, narrator: &Narrator<'_>, bundle: &Bundle) -> Option<Repeat> {
         match bundle.topic {
             Topic::Attempt(token) => {
-                let holder = narrator.refused_because_of(bundle);
+                let holder = narrator.refused_because_of(bundle, token);
                 let known = self.holders.get(&token.client);
                 match holder.filter(|holder| known == Some(holder)) {
                     Some(holder) => Some(Repeat::Refused(holder)),
@@ -62,7 +62,9 @@ impl Reported {
                     }
                 }
             }
-            Topic::Extension(_) if narrator.is_smooth_extension(bundle) => Some(Repeat::Extended),
+            Topic::Extension(token) if narrator.is_smooth_extension(bundle, token) => {
+                Some(Repeat::Extended)
+            }
             Topic::Extension(token) => {
                 let is_reported = self.failures.contains(&narrator.extension(bundle, token));
                 is_reported.then_some(Repeat::NotExtended)

@@ -5,7 +5,7 @@ use super::grouping::{Bundle, late_threshold};
 use super::narrator::Narrator;
 use super::sentence::{client, master, moment};
 use super::spans::KeyInterval;
-use crate::history::{Effect, EventKind, Message, RequestKind, TokenId};
+use crate::history::{Effect, Event, EventKind, Message, RequestKind, TokenId};
 use crate::time::Time;
 use quorumlock::quorum::{AcquireOutcome, quorum_of};
 
@@ -15,6 +15,8 @@ enum Vote {
     Granted,
     /// Granted, but the reply did not arrive in time.
     GrantedLate,
+    /// Granted by a master whose fencing counter has not been restored.
+    Uncounted,
     /// Denied, with the key's owner if known.
     Denied(Option<u8>),
     Full,
@@ -37,37 +39,38 @@ type ByResult<T> = Vec<(T, Vec<u8>)>;
 
 impl Narrator<'_> {
     pub(super) fn attempt(&self, bundle: &Bundle, token: TokenId) -> String {
-        let votes = self.votes(bundle);
+        let votes = self.votes(bundle, token);
         let a = client(token.client);
         let asked = votes.iter().flat_map(|(_, masters)| masters);
         let asked: Vec<u8> = asked.copied().collect();
         if asked.is_empty() {
             return format!("{a} cannot request the lock: too few masters can vote");
         }
-        let (is_one, whom) = (asked.len() == 1, self.masters(asked));
-        let text = match (is_one && self.plan.setting.masters > 1, &votes[..]) {
+
+        let whom = self.masters(asked);
+        let text = match (self.is_probe(bundle, token), &votes[..]) {
             // A probe of one master does not show how the others would vote.
             (true, [(Vote::Denied(Some(holder)), _)]) => {
                 format!("{a} probes {whom} first: held by {}", client(*holder))
             }
             _ => format!("{a} asks {whom} for the lock: {}", result(self, &votes)),
         };
-        let text = text + &self.unconfirmed(bundle, RequestKind::Set);
-        let granted = |(vote, _): &&(Vote, _)| matches!(vote, Vote::Granted | Vote::GrantedLate);
-        let granted = votes
-            .iter()
-            .filter(granted)
-            .map(|(_, masters)| masters.len());
-        let granted: usize = granted.sum();
+        let text = text
+            + &self.unconfirmed(bundle, RequestKind::Set)
+            + &self.choice_of_token(bundle, token);
+
+        let has_grant = votes.iter().any(|(vote, _)| *vote <= Vote::Uncounted);
+        let had_quorum = !self.deciding_grants(bundle, token).is_empty()
+            || self.exchanges(bundle, RequestKind::Raise).next().is_some();
         let why = match self.outcome(bundle) {
-            Some(AcquireOutcome::Refused) if granted > 0 => "No quorum",
+            Some(AcquireOutcome::Refused) if had_quorum => "The token needs a quorum",
+            Some(AcquireOutcome::Refused) if has_grant => "No quorum",
             Some(AcquireOutcome::TooSlow) => "Too little validity remains",
             Some(AcquireOutcome::TimedOut) => "The attempt times out",
             Some(AcquireOutcome::CutShort) => "The wait deadline passes",
             Some(AcquireOutcome::Refused | AcquireOutcome::Granted { .. }) | None => return text,
         };
-        let rolls_back = self.exchanges(bundle, RequestKind::Undo).next().is_some();
-        match granted > 0 && rolls_back {
+        match has_grant && self.rolls_back(bundle) {
             true => format!("{text}. {why}: {a} rolls back"),
             false => format!("{text}. {why}"),
         }
@@ -78,7 +81,12 @@ impl Narrator<'_> {
         let a = client(token.client);
         match self.outcome(bundle) {
             Some(AcquireOutcome::TooSlow) => {
-                format!("{a} finds that acquiring took too long and rolls back")
+                let then = if self.rolls_back(bundle) {
+                    " and rolls back"
+                } else {
+                    ""
+                };
+                format!("{a} finds that acquiring took too long{then}")
             }
             Some(AcquireOutcome::Granted { .. }) | None => format!("{a} is granted the lock"),
             Some(_) => format!("{a} finds that its attempt failed"),
@@ -90,6 +98,17 @@ impl Narrator<'_> {
         self.outcome(bundle).is_some()
     }
 
+    /// Whether an attempt asks one master on purpose, which only quorumlock's client does.
+    fn is_probe(&self, bundle: &Bundle, token: TokenId) -> bool {
+        self.exchanges(bundle, RequestKind::Set).count() == 1
+            && self.quorum(token.client) > 1
+            && !self.model.is_plain(token.client)
+    }
+
+    fn rolls_back(&self, bundle: &Bundle) -> bool {
+        self.exchanges(bundle, RequestKind::Undo).next().is_some()
+    }
+
     fn outcome(&self, bundle: &Bundle) -> Option<AcquireOutcome> {
         self.events(bundle).find_map(|event| match event.what {
             EventKind::Refused(_, outcome) => Some(outcome),
@@ -97,13 +116,33 @@ impl Narrator<'_> {
         })
     }
 
-    fn votes(&self, bundle: &Bundle) -> ByResult<Vote> {
-        let late = bundle.until.plus(late_threshold(self.plan));
+    fn votes(&self, bundle: &Bundle, token: TokenId) -> ByResult<Vote> {
+        let is_heard_by = |exchange: &Exchange, time: Time| {
+            let late = time.plus(late_threshold(self.plan));
+            exchange.heard.is_some_and(|heard| heard <= late)
+        };
+        let is_heard = |exchange: &Exchange| is_heard_by(exchange, bundle.until);
+
+        // A winner has used its grants, however slow they were. After a timeout, no reply is in time.
+        let decided = self.milestones(token).decided;
+        let is_timely = |grant: &Exchange| match decided.map(|event| self.history.events[event]) {
+            Some(Event {
+                at,
+                what: EventKind::Wins(_),
+            }) => is_heard_by(grant, at.max(bundle.until)),
+            Some(Event {
+                what: EventKind::Refused(_, AcquireOutcome::TimedOut),
+                ..
+            }) => is_heard(grant) && grant.heard_before(decided).is_some(),
+            _ => is_heard(grant),
+        };
+
         let vote = |exchange: &Exchange| {
-            let heard = exchange.heard.is_some_and(|heard| heard <= late);
+            let heard = is_heard(exchange);
             match exchange.done {
                 Some((at, _)) if at > bundle.until => Vote::Silent,
-                Some((_, Effect::Yes)) if heard => Vote::Granted,
+                Some((_, Effect::Yes)) if self.is_unrestored(exchange) => Vote::Uncounted,
+                Some((_, Effect::Yes)) if is_timely(exchange) => Vote::Granted,
                 Some((_, Effect::Yes)) => Vote::GrantedLate,
                 Some((_, Effect::Full)) if heard => Vote::Full,
                 Some(_) if heard => Vote::Denied(exchange.holder.map(|holder| holder.client)),
@@ -115,11 +154,11 @@ impl Narrator<'_> {
     }
 
     /// The holder that blocked a refused attempt, if a quorum or every master asked had its key.
-    pub(super) fn refused_because_of(&self, bundle: &Bundle) -> Option<u8> {
+    pub(super) fn refused_because_of(&self, bundle: &Bundle, token: TokenId) -> Option<u8> {
         if self.outcome(bundle) != Some(AcquireOutcome::Refused) {
             return None;
         }
-        let votes = self.votes(bundle);
+        let votes = self.votes(bundle, token);
         let quorum = quorum_of(self.plan.setting.masters);
         votes.iter().find_map(|(vote, masters)| match vote {
             Vote::Denied(holder) if votes.len() == 1 || masters.len() >= quorum => *holder,
@@ -197,20 +236,34 @@ impl Narrator<'_> {
 
     pub(super) fn late(&self, bundle: &Bundle, who: u8) -> String {
         let exchanges = || bundle.exchanges.iter().map(|index| &self.exchanges[*index]);
-        let masters = self.masters(
-            exchanges()
-                .map(|exchange| exchange.message.master)
-                .collect(),
-        );
-        let sent = exchanges().filter_map(|exchange| exchange.sent).min();
+        let masters_of = |is_meant: &dyn Fn(&Exchange) -> bool| {
+            let meant = exchanges().filter(|exchange| is_meant(exchange));
+            self.masters(meant.map(|exchange| exchange.message.master).collect())
+        };
+        let is_delayed = |exchange: &Exchange| exchange.sent.is_some_and(|sent| sent < bundle.at);
+        let is_delete = |exchange: &Exchange| {
+            matches!(
+                exchange.message.kind,
+                RequestKind::Undo | RequestKind::Release
+            )
+        };
+
         let a = client(who);
+        let sent = exchanges().filter_map(|exchange| exchange.sent).min();
         let text = match sent {
             Some(sent) if sent < bundle.at => {
-                let sent = moment(sent);
+                let (sent, masters) = (moment(sent), masters_of(&is_delayed));
                 format!("A request that {a} sent at {sent} reaches {masters} late")
             }
-            _ => format!("{a} retries deleting its old key on {masters}"),
+            _ if exchanges().any(is_delete) => {
+                format!(
+                    "{a} retries deleting its old key on {}",
+                    masters_of(&is_delete)
+                )
+            }
+            _ => format!("{a} sends a further request to {}", masters_of(&|_| true)),
         };
+
         let foreign_deletes =
             exchanges().filter(|exchange| matches!(exchange.done, Some((_, Effect::ToAnother(_)))));
         let foreign_deletes = foreign_deletes.map(|exchange| {
@@ -254,6 +307,9 @@ fn result(narrator: &Narrator<'_>, votes: &ByResult<Vote>) -> String {
             Vote::GrantedLate => {
                 format!("{who} grant{s} it, but the reply does not arrive in time")
             }
+            Vote::Uncounted => {
+                format!("{who} grant{s} it, but cannot vote until the fencing counter is restored")
+            }
             Vote::Denied(Some(holder)) if is_all => format!("held by {}", client(*holder)),
             Vote::Denied(Some(holder)) => format!("{who} {has} granted it to {}", client(*holder)),
             Vote::Denied(None) => format!("{who} refuse{s}"),
@@ -270,6 +326,8 @@ fn group_by_result<T: Ord + Copy>(results: impl Iterator<Item = (T, u8)>) -> ByR
     let mut groups: ByResult<T> = Vec::new();
     for (effect, master) in results {
         match groups.iter_mut().find(|(other, _)| *other == effect) {
+            // A client may list a master twice.
+            Some((_, masters)) if masters.contains(&master) => {}
             Some((_, masters)) => masters.push(master),
             None => groups.push((effect, vec![master])),
         }

@@ -3,6 +3,7 @@
 use crate::history::{EventKind, History, TokenId};
 use crate::plan::{FaultKind, Plan};
 use crate::time::Time;
+use std::collections::BTreeMap;
 
 /// An interval in which a client relied on its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +44,43 @@ pub struct FaultInterval {
     pub from: Time,
     /// When it ended; equal to `from` for an instantaneous fault.
     pub until: Time,
+}
+
+/// The indices of the events that decide an attempt, and that end its hold.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Milestones {
+    /// The client wins, or gives the attempt up.
+    pub(super) decided: Option<usize>,
+    /// The holder releases the lock, detects its loss, or crashes.
+    pub(super) ended: Option<usize>,
+}
+
+pub(super) fn milestones(plan: &Plan, history: &History) -> BTreeMap<TokenId, Milestones> {
+    let mut all: BTreeMap<TokenId, Milestones> = BTreeMap::new();
+    for (index, event) in history.events.iter().enumerate() {
+        match event.what {
+            EventKind::Wins(token)
+            | EventKind::Refused(token, _)
+            | EventKind::Holds { token, .. } => {
+                all.entry(token).or_default().decided.get_or_insert(index);
+            }
+            EventKind::LetsGo(token) | EventKind::Lost(token, _) => {
+                all.entry(token).or_default().ended.get_or_insert(index);
+            }
+            // A client that resumes a lost lock holds it again.
+            EventKind::Extended(token, _) => all.entry(token).or_default().ended = None,
+            EventKind::Struck(fault) => {
+                let kind = plan.faults.get(usize::from(fault)).map(|one| one.strike);
+                for (token, milestones) in &mut all {
+                    if kind == Some(FaultKind::Crash(token.client)) {
+                        milestones.ended.get_or_insert(index);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    all
 }
 
 pub(super) fn hold_intervals(plan: &Plan, history: &History) -> Vec<HoldInterval> {

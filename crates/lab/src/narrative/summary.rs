@@ -4,6 +4,7 @@ use super::fault;
 use super::narrator::Narrator;
 use super::sentence::{Name, Sentence, capital_number, client, list, master, moment, uncapitalize};
 use super::settings::{describe_drift, describe_quorum};
+use super::spans::lasting;
 use crate::claims::{Break, Claim, Findings};
 use crate::history::{Effect, Event, EventKind, TokenId};
 use crate::plan::{FaultKind, List, LockStrategy};
@@ -159,7 +160,7 @@ impl Narrator<'_> {
 
     /// Each client that locks, with the masters that it asks. A naive lock asks only the first.
     fn lockers(&self) -> Vec<(u8, List)> {
-        // The model of a random history does not mark its plain clients, but their requests do.
+        // Only a simulated run's model marks its plain clients, but their requests always do.
         let is_naive = |me: u8, first: u8| {
             let mut requests = self.exchanges.iter().map(|exchange| exchange.message);
             !self.model.is_plain(me)
@@ -249,8 +250,12 @@ impl Narrator<'_> {
     fn stalled(&self, index: usize) -> String {
         let unfinished = self.unfinished();
         if unfinished.is_empty() || index + 1 < self.history.events.len() {
-            let until = moment(self.history.events[index].at);
-            return format!("No client makes progress until {until}, although no fault is active");
+            let until = self.history.events[index].at;
+            let text = format!("No client makes progress until {}", moment(until));
+            return match lasting(self.fault_intervals, until).next() {
+                Some(_) => text,
+                None => format!("{text}, although no fault is active"),
+            };
         }
         let (end, unfinished) = (moment(self.history.ended), list(unfinished));
         format!("Progress is overdue when the run ends at {end}, with work left for {unfinished}")

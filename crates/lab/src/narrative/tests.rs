@@ -272,7 +272,8 @@ fn narrative_matches_the_history() {
 fn a_quarantine_covers_the_attempts_that_leave_its_master_out() {
     let file = crate::scenario::file("antirez-4-delayed").unwrap();
     let outcome = file.run();
-    let results = admission_results(&outcome.plan, &outcome.findings.model, &outcome.history);
+    let replay = Replay::of(&outcome.plan, &outcome.findings.model, &outcome.history);
+    let results = replay.annotations.admissions;
     let [quarantine] = quarantines(&outcome.history, &results)[..] else {
         panic!("{results:?}");
     };

@@ -4,10 +4,45 @@ use super::grouping::{Bundle, Topic};
 use super::narrator::Narrator;
 use super::sentence::{client, moment, span};
 use super::spans::checked_fence;
-use crate::history::{Answer, Event, EventKind, TokenId};
-use crate::plan::FaultKind;
+use crate::history::{Answer, Event, EventKind, History, TokenId};
+use crate::plan::{FaultKind, LockModel};
 use crate::time::Time;
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// An access that shows the account a higher fencing token than any before.
+pub(super) struct NewestFence {
+    event: usize,
+    fence: u64,
+    token: TokenId,
+}
+
+pub(super) fn newest_fences(model: &LockModel, history: &History) -> Vec<NewestFence> {
+    let mut fences = BTreeMap::new();
+    let mut newest: Vec<NewestFence> = Vec::new();
+
+    for (event, Event { what, .. }) in history.events.iter().enumerate() {
+        let token = match *what {
+            EventKind::Holds { token, fence, .. } => {
+                fences.insert(token, fence);
+                continue;
+            }
+            EventKind::Looked { token, .. } if model.fences_reads(token.client) => token,
+            EventKind::Charged { token, .. } => token,
+            _ => continue,
+        };
+
+        let fence = fences.get(&token).copied().unwrap_or(0);
+        if fence > newest.last().map_or(0, |seen| seen.fence) {
+            newest.push(NewestFence {
+                event,
+                fence,
+                token,
+            });
+        }
+    }
+    newest
+}
 
 impl Narrator<'_> {
     /// Describes a read, a validity check, a write, or a check followed by a write.
@@ -25,7 +60,9 @@ impl Narrator<'_> {
                 EventKind::Looked { answer, .. } if self.model.period.is_some() => {
                     return format!("{a} {}", self.period_step(token, *index, answer));
                 }
-                EventKind::Looked { job, answer, .. } => return self.look(token, job, answer),
+                EventKind::Looked { job, answer, .. } => {
+                    return self.look(token, (*index, job), answer);
+                }
                 EventKind::Charged { job, answer, .. } => {
                     let charge = self.charge(token, (*index, job), answer);
                     return format!("{a} {checks}{charge}");
@@ -84,7 +121,7 @@ impl Narrator<'_> {
         }
     }
 
-    fn look(&self, token: TokenId, job: u8, answer: Answer) -> String {
+    fn look(&self, token: TokenId, (index, job): (usize, u8), answer: Answer) -> String {
         // Omit a randomized duration; the time of the write shows it.
         let work = self.plan.clients.get(usize::from(token.client));
         let work = work.filter(|client| client.more_work.is_zero());
@@ -93,7 +130,10 @@ impl Narrator<'_> {
             Answer::Accepted if work.is_zero() => ": unpaid".to_owned(),
             Answer::Accepted => format!(": unpaid. It works for {}", span(work)),
             Answer::Again => ": already paid".to_owned(),
-            Answer::Stale => ": rejected as a stale holder".to_owned(),
+            Answer::Stale => format!(
+                ": rejected by the account, which {}",
+                self.why_stale(token, index)
+            ),
         };
 
         let presented = match checked_fence(self.plan, self.hold_intervals, token) {
@@ -135,12 +175,34 @@ impl Narrator<'_> {
                 format!("submits {job}, which the account ignores as a duplicate")
             }
             (Answer::Stale, _) => {
-                let why = match self.plan.setting.resource.token {
-                    true => "which stores another owner token",
-                    false => "which has seen a higher fencing token",
-                };
-                format!("is rejected by the account, {why}")
+                format!(
+                    "is rejected by the account, which {}",
+                    self.why_stale(token, index)
+                )
             }
+        }
+    }
+
+    /// The verb phrase for why the account rejects the access in the event with this index.
+    fn why_stale(&self, token: TokenId, index: usize) -> String {
+        let earlier = self
+            .newest_fences
+            .partition_point(|seen| seen.event < index);
+        let seen = self.newest_fences[..earlier].last();
+        let seen = seen.map(|seen| (seen.fence, seen.token));
+
+        match (checked_fence(self.plan, self.hold_intervals, token), seen) {
+            (Some(own), Some((highest, _))) if own < highest => {
+                "has seen a higher fencing token".to_owned()
+            }
+            (Some(own), Some((highest, first))) if own == highest && first != token => {
+                format!(
+                    "has seen the same fencing token from {}",
+                    client(first.client)
+                )
+            }
+            _ if self.plan.setting.resource.token => "stores another owner token".to_owned(),
+            _ => "has seen a newer holder".to_owned(),
         }
     }
 

@@ -12,6 +12,7 @@ use crate::narrative::{
     drifting_clocks, exact, is_alike, label, moment, rate, targets_of,
 };
 use crate::plan::{FaultKind, LockModel, LockStrategy, Plan};
+use crate::simulator::Annotations;
 use crate::time::Time;
 use std::collections::BTreeMap;
 
@@ -69,10 +70,12 @@ pub(super) struct Arrow {
     pub(super) step: usize,
 }
 
-/// Heights in pixels: a labelled bar, a row of votes, a fault, and the gap between rows.
+/// Heights in pixels: a labelled bar, a row of votes, a key, a fault, a counter, and the gap between rows.
 pub(super) const MAIN: u64 = 24;
 const DOTS: u64 = 11;
+const KEY: u64 = 15;
 const FAULT: u64 = 18;
+const COUNTER: u64 = 11;
 pub(super) const GAP: u64 = 4;
 
 pub(super) struct Drawing<'a> {
@@ -81,6 +84,7 @@ pub(super) struct Drawing<'a> {
     pub(super) history: &'a History,
     pub(super) narrative: &'a Narrative,
     pub(super) quarantines: &'a [Quarantine],
+    pub(super) annotations: &'a Annotations,
     pub(super) scale: &'a Scale,
     pub(super) reveal: &'a Reveal<'a>,
 }
@@ -151,7 +155,7 @@ impl Drawing<'_> {
         }
     }
 
-    fn ending(&self, until: Time) -> Ending {
+    pub(super) fn ending(&self, until: Time) -> Ending {
         Ending {
             step: self.reveal.time(until),
             text: String::new(),
@@ -271,6 +275,11 @@ impl Drawing<'_> {
             .filter(|key| key.master == master);
         let mut bars = keys.map(|key| self.key_bar(key)).collect();
         self.thin(&mut bars);
+
+        let mut counters = self.counters(master, GAP + DOTS + KEY);
+        self.thin(&mut counters);
+        bars.extend(counters);
+
         for (step, exchange) in self.exchanges() {
             if let (true, Some((done, effect))) = (exchange.message.master == master, exchange.done)
             {
@@ -481,6 +490,7 @@ fn vote(exchange: &Exchange, effect: Effect) -> &'static str {
 fn height_of(kind: &str) -> u64 {
     match kind {
         "trouble" | "trouble quarantine" | "key" | "check" => FAULT,
+        "counter" => COUNTER,
         _ if kind.starts_with("dot") => DOTS,
         _ => MAIN,
     }

@@ -5,7 +5,7 @@ use super::drawing::{Arrow, Lane};
 use std::collections::BTreeSet;
 
 /// Each item's CSS classes and meaning.
-const ITEMS: [(&str, &str); 19] = [
+const ITEMS: [(&str, &str); 20] = [
     ("wins", "attempt"),
     ("tries", "failed attempt"),
     ("holds", "relies on the lock"),
@@ -13,6 +13,7 @@ const ITEMS: [(&str, &str); 19] = [
     ("pays reads", "read"),
     ("pays", "write"),
     ("key", "stored key"),
+    ("counter", "fencing counter"),
     ("dot yes", "request succeeds"),
     ("dot no", "request is refused"),
     ("dot quiet", "bookkeeping request"),

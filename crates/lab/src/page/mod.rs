@@ -5,6 +5,7 @@
 
 mod account;
 mod charts;
+mod counters;
 mod drawing;
 mod glossary;
 mod legend;
@@ -18,8 +19,7 @@ use self::scale::{Fraction, Scale};
 use crate::claims::{Claim, Findings, Verdict};
 use crate::history::History;
 use crate::narrative::{
-    Narrative, Part, Sentence, Step, Summary, Who, admission_results, moment, narrate_with,
-    quarantines,
+    Narrative, Part, Replay, Sentence, Step, Summary, Who, moment, narrate_with, quarantines,
 };
 use crate::plan::{LockModel, Plan};
 use crate::time::Time;
@@ -110,8 +110,8 @@ pub const STYLE: &str = include_str!("../../templates/style.css");
 /// Renders a run as a self-contained HTML page.
 pub fn page(of: &PageOf<'_>) -> String {
     let model = &of.findings.model;
-    let admissions = admission_results(of.plan, model, of.history);
-    let narrative = narrate_with(of.plan, of.history, of.findings, &admissions);
+    let replay = Replay::of(of.plan, model, of.history);
+    let narrative = narrate_with(of.plan, of.history, of.findings, &replay);
     let reveal = Reveal::new(of.history, &narrative.steps);
 
     let busy = narrative
@@ -125,7 +125,8 @@ pub fn page(of: &PageOf<'_>) -> String {
         model,
         history: of.history,
         narrative: &narrative,
-        quarantines: &quarantines(of.history, &admissions),
+        quarantines: &quarantines(of.history, &replay.annotations.admissions),
+        annotations: &replay.annotations,
         scale: &scale,
         reveal: &reveal,
     };

@@ -31,6 +31,10 @@ pub(crate) struct LockModel {
     pub(crate) without: Option<&'static str>,
     /// Whether the run is a scenario's, which may have more events than a random history.
     pub(crate) is_scenario: bool,
+    /// Whether the run is on real servers, where the simulator's limits do not apply.
+    pub(crate) is_real: bool,
+    /// Whether the simulator annotates the history for a narrative.
+    pub(crate) is_annotated: bool,
 }
 
 /// Two masters that are nodes of a replicated group of three, with confirmed writes.

@@ -67,6 +67,8 @@ embed! {
         "antirez-6-clock",
         "antirez-5-frozen",
         "antirez-5-frozen-fenced",
+        "fencing-counters",
+        "fencing-counter-lost",
     ]
     Restarts: [
         "restart-without-quarantine",

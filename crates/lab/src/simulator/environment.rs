@@ -5,7 +5,7 @@
 //!
 //! A connection is addressed by a client and a `slot`, an index into that client's list of masters.
 
-use super::client::AdmissionResult;
+use super::annotations::Annotations;
 use super::kinds::Kinds;
 use super::message::{Call, Command, ConnectionId, Reply, Scheduled};
 use crate::history::{Effect, Event, EventKind, Message, TokenId};
@@ -39,8 +39,8 @@ pub(crate) struct Environment {
     pub(crate) now: Time,
     pub(crate) draws: SeededRng,
     pub(crate) events: Vec<Event>,
-    /// Filled only for a scenario, whose trace shows them.
-    pub(crate) admissions: Vec<AdmissionResult>,
+    /// Kept only for a narrative, since a search has no use for them.
+    pub(crate) annotations: Option<Annotations>,
     /// The event queue, latest first. Most new events are due soon and so are inserted near the
     /// end.
     due: Vec<(Time, Scheduled)>,
@@ -84,7 +84,7 @@ impl Environment {
             now: Time::ZERO,
             draws: SeededRng::new(plan.seed),
             events,
-            admissions: Vec::new(),
+            annotations: model.is_annotated.then(Annotations::default),
             due: Vec::with_capacity(64),
             backlog: BTreeMap::new(),
             least_delay,
@@ -99,6 +99,22 @@ impl Environment {
 
     pub(crate) fn record(&mut self, what: EventKind) {
         self.events.push(Event { at: self.now, what });
+    }
+
+    /// Notes that the next event belongs to the request that was sent in the event `sent`.
+    pub(crate) fn note_request(&mut self, sent: usize) {
+        if let Some(annotations) = &mut self.annotations {
+            annotations.requests.insert(self.events.len(), sent);
+        }
+    }
+
+    /// Notes what the last event did to a master's fencing counter.
+    pub(crate) fn note_counter(&mut self, master: u8, from: u64, to: u64) {
+        if let Some(annotations) = &mut self.annotations
+            && !annotations.initial_counters.is_empty()
+        {
+            annotations.note_counter(self.events.len() - 1, master, from, to);
+        }
     }
 
     /// Schedules an event at a true time, or now if that has passed.
@@ -158,13 +174,17 @@ impl Environment {
         if !self.link(client, slot).is_up {
             return false;
         }
+        let sent = self.events.len();
         self.record(EventKind::Sent(message(master, &call)));
         let arrives = self.now.plus(self.delay());
         let link = self.link(client, slot);
         link.requests_from = link.requests_from.max(arrives);
         let connection = connection_id(client, slot, link.epoch);
         let (at, process) = (link.requests_from, link.process);
-        self.at(at, Scheduled::Request(connection, process, call, command));
+        self.at(
+            at,
+            Scheduled::Request(connection, process, call, command, sent),
+        );
         true
     }
 
@@ -172,14 +192,14 @@ impl Environment {
     pub(crate) fn answer(
         &mut self,
         connection: ConnectionId,
-        call: Call,
+        (call, sent): (Call, usize),
         reply: Reply,
         (master, effect): (u8, Effect),
         slow_by: Duration,
     ) {
         self.record(EventKind::Done(message(master, &call), effect));
         let at = self.answers_at(connection, slow_by);
-        self.at(at, Scheduled::Answer(connection, call, reply));
+        self.at(at, Scheduled::Answer(connection, call, reply, sent));
     }
 
     pub(crate) fn publish(&mut self, connection: ConnectionId, released: TokenId) {

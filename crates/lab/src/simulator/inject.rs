@@ -71,7 +71,10 @@ impl<R: Rules> World<'_, R> {
             }
             FaultKind::Crash(client) => self.clients[usize::from(client)].is_alive = false,
             FaultKind::Restart(master, _) => {
-                self.masters[usize::from(master)].crash(now);
+                let server = &mut self.masters[usize::from(master)];
+                let counter = server.counter();
+                server.crash(now);
+                self.env.note_counter(master, counter, server.counter());
                 self.sever_all(master);
                 self.note_key(master, None);
             }
@@ -124,6 +127,7 @@ impl<R: Rules> World<'_, R> {
         let (now, group) = (self.env.now, self.env.model.group);
         let group = group.filter(|group| group.nodes.contains(&master));
         let primary = group.map_or(master, |group| group.followed(self.promoted, now));
+        let counter = self.masters[usize::from(master)].counter();
         match self
             .masters
             .get_disjoint_mut([master, primary].map(usize::from))
@@ -131,6 +135,9 @@ impl<R: Rules> World<'_, R> {
             Ok([replica, primary]) => replica.replace(primary, lag, now),
             Err(_) => self.masters[usize::from(master)].fail_over(lag, now),
         }
+        let replicated = self.masters[usize::from(master)].counter();
+        self.env.note_counter(master, counter, replicated);
+
         if group.is_some() {
             self.promoted = Some(master);
         }

@@ -281,6 +281,11 @@ impl Master {
         (Reply::Raised(answer), effect)
     }
 
+    /// Its fencing counter, or zero if it has none.
+    pub(crate) fn counter(&self) -> u64 {
+        self.memory.counter.map_or(0, Fence::number)
+    }
+
     fn stored(&self) -> Stored<TokenId> {
         Stored {
             holder: self.memory.key.map(|key| key.holder),

@@ -95,8 +95,9 @@ pub(crate) struct ConnectionId {
 #[derive(Debug)]
 pub(crate) enum Scheduled {
     /// A request reaches a master, if the process that it was sent to (the `u16`) still runs.
-    Request(ConnectionId, u16, Call, Command),
-    Answer(ConnectionId, Call, Reply),
+    /// The last field is the index of the event in which it was sent, here and in its answer.
+    Request(ConnectionId, u16, Call, Command, usize),
+    Answer(ConnectionId, Call, Reply, usize),
     /// A release notification reaches a client.
     ReleaseNotice(ConnectionId, TokenId),
     /// A client notices that its connection is gone.
@@ -130,7 +131,7 @@ impl Scheduled {
     /// Whether the event is delivered even while the application is blocked.
     pub(crate) fn is_for_watchdog(&self) -> bool {
         match self {
-            Self::Answer(_, call, _) => {
+            Self::Answer(_, call, ..) => {
                 matches!(
                     call.kind,
                     RequestKind::Extend | RequestKind::Heal | RequestKind::Admit

@@ -3,7 +3,10 @@
 //! One loop pops the next event, advances true time and dispatches it. Events are ordered by time
 //! and then by insertion. There are no threads or real clocks, so a run is fully deterministic.
 
+mod annotations;
 mod client;
+#[cfg(test)]
+mod counter_tests;
 mod environment;
 mod inject;
 mod kinds;
@@ -13,6 +16,7 @@ mod resource;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::annotations::{Annotations, CounterChange};
 use self::client::Client;
 pub(crate) use self::client::{AdmissionResult, Eligibility};
 use self::environment::Environment;
@@ -44,17 +48,16 @@ pub fn run_into<R: Rules>(plan: &Plan, history: &mut History) {
 }
 
 /// [`simulate`], instantiated with a rule set.
-pub(crate) type Simulator = fn(&Plan, &LockModel, &mut History) -> Vec<AdmissionResult>;
+pub(crate) type Simulator = fn(&Plan, &LockModel, &mut History) -> Annotations;
 
 /// Like [`run_into`], for any kind of lock.
 ///
-/// For a scenario it also returns what the clients concluded from the masters' markers, which a
-/// history does not record.
+/// The annotations are empty unless the model asks for them.
 pub(crate) fn simulate<R: Rules>(
     plan: &Plan,
     model: &LockModel,
     history: &mut History,
-) -> Vec<AdmissionResult> {
+) -> Annotations {
     let mut events = std::mem::take(&mut history.events);
     events.clear();
     let mut world = World::<R>::new(plan, model, events);
@@ -62,7 +65,7 @@ pub(crate) fn simulate<R: Rules>(
     // Events past the time limit were not executed.
     history.ended = world.env.now.min(plan.setting.ends);
     history.events = world.env.events;
-    world.env.admissions
+    world.env.annotations.unwrap_or_default()
 }
 
 /// A random history with more events is stopped, because a search runs millions of them.
@@ -124,6 +127,12 @@ impl<'p, R: Rules> World<'p, R> {
             events_checked: 0,
             promoted: None,
         };
+        if let Some(annotations) = &mut world.env.annotations
+            && plan.clients.iter().any(|client| client.fenced)
+        {
+            annotations.initial_counters = world.masters.iter().map(Master::counter).collect();
+        }
+
         world.schedule_faults();
         clients.for_each(|me| world.begin(me));
         world
@@ -142,17 +151,25 @@ impl<'p, R: Rules> World<'p, R> {
     }
 
     fn run_to_end(&mut self) {
-        while let Some(due) = self.env.next() {
-            if self.env.now >= self.plan.setting.ends
-                || exceeds_event_limit(&self.env.model, &self.env.events)
-            {
-                break;
-            }
-            if let Some(due) = self.postpone(due) {
-                self.handle(due);
-                self.trigger_faults();
-            }
+        while self.step() {}
+    }
+
+    /// Handles the next entry of the queue. Returns false once the run is over.
+    fn step(&mut self) -> bool {
+        let Some(due) = self.env.next() else {
+            return false;
+        };
+        if self.env.now >= self.plan.setting.ends
+            || exceeds_event_limit(&self.env.model, &self.env.events)
+        {
+            return false;
         }
+
+        if let Some(due) = self.postpone(due) {
+            self.handle(due);
+            self.trigger_faults();
+        }
+        true
     }
 
     /// Returns the event if it can be handled now. Reschedules it for a paused client or a stalled
@@ -185,11 +202,12 @@ impl<'p, R: Rules> World<'p, R> {
     fn handle(&mut self, due: Scheduled) {
         let env = &mut self.env;
         match due {
-            Scheduled::Request(connection, process, call, command) => {
-                self.serve(connection, process, call, &command)
+            Scheduled::Request(connection, process, call, command, sent) => {
+                self.serve(connection, process, (call, sent), &command)
             }
-            Scheduled::Answer(connection, call, reply) => {
+            Scheduled::Answer(connection, call, reply, sent) => {
                 if env.is_current(connection) {
+                    env.note_request(sent);
                     let master = self.plan.clients[usize::from(connection.client)]
                         .list
                         .master(connection.slot.into());
@@ -244,7 +262,13 @@ impl<'p, R: Rules> World<'p, R> {
     }
 
     /// Executes a request, unless the master has crashed since it was sent.
-    fn serve(&mut self, connection: ConnectionId, process: u16, call: Call, command: &Command) {
+    fn serve(
+        &mut self,
+        connection: ConnectionId,
+        process: u16,
+        (call, sent): (Call, usize),
+        command: &Command,
+    ) {
         let index = self.plan.clients[usize::from(connection.client)]
             .list
             .master(connection.slot.into());
@@ -256,6 +280,7 @@ impl<'p, R: Rules> World<'p, R> {
             return;
         }
         let before = master.memory.key;
+        let counter_before = master.counter();
         let now = self.env.now;
         let (reply, effect) = match self
             .env
@@ -268,14 +293,17 @@ impl<'p, R: Rules> World<'p, R> {
         };
         let after = master.memory.key;
         let slow_by = master.slow_by;
+        self.env.note_request(sent);
         if is_confirmed {
             self.env
-                .answer(connection, call, reply, (index, effect), slow_by);
+                .answer(connection, (call, sent), reply, (index, effect), slow_by);
         } else {
             // The write takes effect, but its WAIT blocks until the client times out.
             self.env
                 .record(EventKind::Done(environment::message(index, &call), effect));
         }
+        self.env
+            .note_counter(index, counter_before, master.counter());
         if let Command::Listen = command {
             master
                 .listeners

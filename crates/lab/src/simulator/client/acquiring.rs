@@ -59,6 +59,13 @@ impl<R: Rules> Client<R> {
             attempt: self.attempts,
         };
         env.record(EventKind::Tries(token));
+        if let Some(annotations) = &mut env.annotations {
+            let masters = barred
+                .iter()
+                .map(|slot| (token, self.plan.list.master(slot)));
+            annotations.unrestored.extend(masters);
+        }
+
         let (config, lease) = (&self.config, &self.lease);
         let mut attempt = if self.plan.fenced {
             let may_count = (0..config.masters).filter(|slot| !barred.contains(*slot));

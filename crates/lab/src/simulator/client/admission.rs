@@ -43,11 +43,12 @@ pub(crate) enum Eligibility {
 impl<R: Rules> Client<R> {
     /// Records the conclusion from the reply that was just handled.
     pub(super) fn record_admission(&self, env: &mut Environment, slot: usize) {
-        if !env.model.is_scenario {
+        let now = self.now(env);
+        let Some(annotations) = &mut env.annotations else {
             return;
-        }
+        };
 
-        let eligibility = match self.masters.admission.verdict(slot, self.now(env)) {
+        let eligibility = match self.masters.admission.verdict(slot, now) {
             Verdict::Counts | Verdict::Unwatched => Eligibility::MayVote,
             // A master with an unknown past waits out the same period.
             Verdict::QuarantinedUntil(end) | Verdict::Undecided { until: Some(end) } => {
@@ -58,7 +59,7 @@ impl<R: Rules> Client<R> {
             }
         };
 
-        env.admissions.push(AdmissionResult {
+        annotations.admissions.push(AdmissionResult {
             event: env.events.len().saturating_sub(1),
             master: self.plan.list.master(slot),
             eligibility,

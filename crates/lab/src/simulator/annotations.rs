@@ -1,0 +1,53 @@
+//! What the simulator knows of a run beyond its events.
+//!
+//! The format and the fingerprint of a history are released, so these facts are kept beside it. An
+//! `event` is an index into that history.
+
+use super::AdmissionResult;
+use crate::history::TokenId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The facts that a narrative needs, and that a history does not record.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Annotations {
+    /// What the clients concluded from the masters' markers, in the order of the events.
+    pub(crate) admissions: Vec<AdmissionResult>,
+    /// For each execution and each reply, the event in which its request was sent.
+    pub(crate) requests: BTreeMap<usize, usize>,
+    /// Each master's fencing counter at the start. Empty unless a client is fenced.
+    pub(crate) initial_counters: Vec<u64>,
+    /// In the order of the events. An event changes at most one counter.
+    pub(crate) counter_changes: Vec<CounterChange>,
+    /// The attempts and masters whose grant cannot count, because the counter is not restored.
+    pub(crate) unrestored: BTreeSet<(TokenId, u8)>,
+}
+
+/// A request or a fault changes a master's fencing counter. A missing counter is zero.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CounterChange {
+    pub(crate) event: usize,
+    pub(crate) master: u8,
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+}
+
+impl Annotations {
+    /// The change that this event made, if any.
+    pub(crate) fn counter_change(&self, event: usize) -> Option<CounterChange> {
+        let changes = &self.counter_changes;
+        let found = changes.binary_search_by_key(&event, |change| change.event);
+        found.ok().map(|index| changes[index])
+    }
+
+    /// Notes a master's counter after an event, if that has changed it.
+    pub(super) fn note_counter(&mut self, event: usize, master: u8, from: u64, to: u64) {
+        if from != to {
+            self.counter_changes.push(CounterChange {
+                event,
+                master,
+                from,
+                to,
+            });
+        }
+    }
+}
