@@ -10,7 +10,7 @@
 //
 // The text is HTML: an optional `intro`, a paragraph of `setup` and `outcome`, and an optional `conclusion`.
 // The last two are hidden with the verdict, so only they may tell how the run ends.
-const [A, B] = ['<b class="c0">a</b>', '<b class="c1">b</b>'];
+const [A, B, C] = ['<b class="c0">a</b>', '<b class="c1">b</b>', '<b class="c2">c</b>'];
 const LESSONS = [
   {
     name: "lock",
@@ -182,15 +182,28 @@ const LESSONS = [
     conclusion: `No expiring lock can ensure A6. If a late write would be costly, add fencing.`,
   },
   {
+    name: "tokens",
+    title: "Where a token comes from",
+    scenario: "fencing-counters",
+    opens: "c acquires",
+    stopsBefore: "c asks",
+    setup: `A master adds one to its <dfn>counter</dfn> with each grant. The client takes the highest count, and <dfn>raises</dfn> the lower
+      ones to it: ${B} got 2, 1 and 1, took 2, and raised M4 and M5.`,
+    question: `${C} reaches only M1, M2 and M4. What do they count, and which token does it get?`,
+    outcome: `${C} gets 2, 2 and 3, and takes token 3.`,
+    conclusion: `Had ${B} not raised M4, token 2 would repeat. Tokens also
+      <a href="#scenario=fencing-counter-lost">repeat if a master forgets</a>.`,
+  },
+  {
     name: "a6-reads",
     title: "Only the writes are fenced",
     scenario: "payment-fenced-writes",
     opens: "b finds its lock still valid",
     stopsBefore: "a resumes",
-    setup: `Here the clients present their tokens only when they write, and ${A} resumes while ${B} is still working.`,
+    setup: `Here clients present tokens only when they write, and ${A} resumes while ${B} works.`,
     question: `${B} has token 2. Does the account reject the write of ${A}, with token 1?`,
     outcome: `The account has not seen token 2, so it accepts token 1. ${B} has already read "unpaid", and charges it again.`,
-    conclusion: `In short: Redlock's safety rests on A1 to A6. With fencing, present the token before you read what decides the write.
-      <a href="#scenario=payment-fenced-writes&amp;set=fence-reads=on">See the same write rejected</a> once the reads are fenced.`,
+    conclusion: `In short: Redlock rests on A1 to A6. Present the token before you read, and
+      <a href="#scenario=payment-fenced-writes&amp;set=fence-reads=on">this write is rejected</a>.`,
   },
 ];

@@ -26,7 +26,7 @@ const NEW_FAULTS = {
   master: { "Crash and restart": 'kind="restart",for="10ms"', Partition: 'kind="partition",for="2s"', "Clock jump": 'kind="clock-jump",by="2s"' },
 };
 // The rows of a search, by the simulator's names.
-const FAULT_KINDS = { own: "As written", network: "Network", "client-crash": "Client crash", restart: "Restart", pause: "Pause", "clock-jump": "Clock jump" };
+const FAULT_KINDS = { own: "Same faults at other times", network: "Network", "client-crash": "Client crash", restart: "Restart", pause: "Pause", "clock-jump": "Clock jump" };
 
 // ---- State
 

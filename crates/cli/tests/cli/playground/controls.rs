@@ -18,7 +18,7 @@ pub(super) fn search(page: &mut Page) {
 
     // Each row is a request of its own, and a fixed amount of work.
     for row in [
-        "As written.",
+        "Same faults at other times.",
         "Network.",
         "Client crash.",
         "Restart.",

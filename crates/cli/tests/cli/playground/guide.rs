@@ -16,7 +16,7 @@ struct Lesson {
 }
 
 #[rustfmt::skip]
-const LESSONS: [Lesson; 17] = [
+const LESSONS: [Lesson; 18] = [
     Lesson { name: "lock", verdict: UPHELD, caption: "b asks all five masters for the lock: held by a", facts: &[
         ("M1 to M5 have the key of a", "a asks all five masters for the lock: all grant it"),
         ("the payment is already made", "b reads the status of the payment: already paid"),
@@ -102,6 +102,11 @@ const LESSONS: [Lesson; 17] = [
         ("token 2 from b", "b acquires the lock with fencing token 2"),
         ("token 1 from a", "a acquires the lock with fencing token 1"),
         ("presents it before it reads", "b reads the status of the payment, presenting token 2"),
+    ] },
+    Lesson { name: "tokens", verdict: UPHELD, caption: "c acquires the lock with fencing token 3", facts: &[
+        ("b got 2, 1 and 1, took 2, and raised M4 and M5", "M3, M4 and M5 count 2, 1 and 1, so b takes 2 and raises M4 and M5"),
+        ("c gets 2, 2 and 3", "M1, M2 and M4 count 2, 2 and 3"),
+        ("takes token 3", "c acquires the lock with fencing token 3"),
     ] },
     Lesson { name: "a6-reads", verdict: STALE_WRITE, caption: "charges the account for the payment again", facts: &[
         ("only when they write", "fence-reads = false"),
@@ -194,8 +199,8 @@ pub(super) fn read_every_lesson(page: &mut Page, url: &str, device: Device) {
     for (index, lesson) in LESSONS.iter().enumerate() {
         arrives_at(page, index + 1);
 
-        // Each failure begins as a question, and the same button answers it.
-        if lesson.verdict != UPHELD {
+        // Each failure begins as a question, as does the next token, and the same button answers it.
+        if lesson.verdict != UPHELD || lesson.name == "tokens" {
             assert_eq!(page.get("#next", "innerText"), "Show the answer");
             page.drag("#next", 0.5, 0.0);
         }
@@ -265,7 +270,11 @@ fn compare_with_the_run(page: &mut Page, lesson: &Lesson) {
     let upheld =
         "querySelectorAll('.upheld code').values().map((code) => code.textContent).toArray()";
     let upheld = page.get(".claims", upheld);
-    for claim in ["one-holder", "once"] {
+    let claims: &[&str] = match lesson.name {
+        "tokens" => &["fences-grow"],
+        _ => &["one-holder", "once"],
+    };
+    for &claim in claims {
         let is_upheld = upheld.as_array().unwrap().contains(&claim.into());
         assert!(is_upheld, "{claim} in {}", lesson.name);
     }
@@ -323,5 +332,5 @@ pub(super) fn use_keyboard_and_history(page: &mut Page, url: &str) {
     page.shows("#result", UPHELD);
 
     page.get("#contents li:last-child a", "click()");
-    arrives_with(page, 17, "");
+    arrives_with(page, LESSONS.len(), "");
 }

@@ -71,6 +71,37 @@ fn the_main_button_skips_no_question_and_no_hidden_answer() {
     });
 }
 
+/// The value that each master's row shows last, and whether its label is whole and within the picture.
+const COUNTERS_IN_SIGHT: &str = "[...document.querySelectorAll('.lane.m')].map((lane) => {
+    const label = [...lane.querySelectorAll('.counter:not(.future) span')].at(-1);
+    const { left, right } = label.getBoundingClientRect();
+    const isWhole = label.scrollWidth <= label.clientWidth
+        && left >= lane.firstElementChild.getBoundingClientRect().right
+        && right <= document.querySelector('#picture').getBoundingClientRect().right;
+    return isWhole ? label.textContent : `${label.textContent} is cut off`;
+})";
+
+#[test]
+#[ignore = "needs chromium"]
+fn the_question_about_the_next_token_shows_the_counters_that_decide_it() {
+    on_the_server(|page, url| {
+        for device in [LAPTOP, SHORT_PHONE] {
+            page.load(&format!("{url}#guide=tokens&predict"), device);
+            page.shows("#lesson", "which token does it get?");
+
+            let before = json!(["1", "1", "2", "1→2", "1→2"]);
+            assert_eq!(page.0.ask(COUNTERS_IN_SIGHT), before, "{device:?}");
+            assert_hidden(page, &["token 3", "takes 3", "→3"]);
+
+            page.drag("[data-go='1']", 0.5, 0.0);
+            page.shows("#told", "so c takes 3");
+            page.drag("#next", 0.5, 0.0);
+            let after = json!(["2→3", "2→3", "2", "3", "1→2"]);
+            assert_eq!(page.0.ask(COUNTERS_IN_SIGHT), after, "{device:?}");
+        }
+    });
+}
+
 /// Replaces the interval timer, so that `tick()` advances a playing run, and says whether one plays.
 const MANUAL_TIMER: &str = "{
     let callback;
@@ -124,7 +155,7 @@ const FIND_SPOILERS: &str = "{
 
         // An open bar fades out just after the cursor. An event's label has a width of its own.
         const isAhead = (node) => parseFloat(node.style.left) > cursor + 0.01
-            || node.matches('.holds, .key, .trouble, .tries, .wins, .both')
+            || node.matches('.holds, .key, .counter, .trouble, .tries, .wins, .both')
                 && node.getBoundingClientRect().right > room.left + room.width * cursor / 100 + 20;
         const early = [
             ...all('.lane i, .tick, .fold, .under .mark, .flags .room span').filter(isAhead),
@@ -219,13 +250,14 @@ pub(super) fn step_from_the_start(page: &mut Page, url: &str) {
 
 /// Each lesson with a question, the step at which it stops, its verdict, and words of its answer.
 #[rustfmt::skip]
-const QUESTIONS: [(&str, &str, &str, &str); 7] = [
+const QUESTIONS: [(&str, &str, &str, &str); 8] = [
     ("a1", "a extends the lock twice", TWO_HOLDERS, "Both hold"),
     ("a2", "M3 is back up", TWO_HOLDERS, "Both hold"),
     ("a3", "a acquires the lock", TWO_HOLDERS, "both hold"),
     ("a4", "a reads the status", TWO_HOLDERS, "Both hold"),
     ("a5", "The host of a is suspended", TWO_HOLDERS, "Both hold"),
     ("a6", "b releases the lock", DONE_TWICE, "charges it again"),
+    ("tokens", "b releases the lock", UPHELD, "token 3"),
     ("a6-reads", "b reads the status", STALE_WRITE, "charges it again"),
 ];
 
@@ -253,7 +285,9 @@ pub(super) fn answer_every_question(page: &mut Page, url: &str, device: Device) 
         page.shows("#lesson", answer);
 
         // A remedy has no question.
-        if name != "a6-reads" {
+        if name == "tokens" {
+            page.drag("#next", 0.5, 0.0);
+        } else if name != "a6-reads" {
             page.drag("#next", 0.5, 0.0);
             page.waits_for("#lesson", "Remedy for");
             page.shows(".result", UPHELD);
