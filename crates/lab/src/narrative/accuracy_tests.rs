@@ -194,7 +194,10 @@ fn too_few_grants_are_listed(clause: &Clause<'_>) -> bool {
     let sentence = clause.sentence();
     let grants = clauses(&sentence)
         .filter(|text| text.ends_with("grant it") || text.ends_with("grants it"))
-        .map(|text| Clause { text, ..*clause }.masters().len());
+        .map(|text| match masters_in(text).len() {
+            0 => clause.requests(RequestKind::Set).count(),
+            named => named,
+        });
 
     grants.sum::<usize>() < clause.quorum()
 }
