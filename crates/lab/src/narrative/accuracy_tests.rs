@@ -376,7 +376,7 @@ impl Clause<'_> {
 
     /// The highest fencing token of the other holders that had reached the account by this step.
     fn highest_presented(&self) -> Option<u64> {
-        let last = *self.step.events.last().unwrap();
+        let last = *self.step.events.last()?;
         let token = self.token();
         let earlier = self.accesses.iter().take_while(|(event, ..)| *event < last);
         let others = earlier.filter(|(_, other, _)| *other != token);

@@ -153,9 +153,10 @@ const FIND_SPOILERS: &str = "{
         cursor = Math.max(cursor, end);
         hasBroken ||= step.matches('.breaks');
 
-        // An open bar fades out just after the cursor. An event's label has a width of its own.
+        // An open bar fades out just after the cursor. An event's label has a width of its own, as has a counter's.
         const isAhead = (node) => parseFloat(node.style.left) > cursor + 0.01
-            || node.matches('.holds, .key, .counter, .trouble, .tries, .wins, .both')
+            || node.matches('.counter') && parseFloat(node.style.left) + parseFloat(node.style.width) > cursor + 0.01
+            || node.matches('.holds, .key, .trouble, .tries, .wins, .both')
                 && node.getBoundingClientRect().right > room.left + room.width * cursor / 100 + 20;
         const early = [
             ...all('.lane i, .tick, .fold, .under .mark, .flags .room span').filter(isAhead),
