@@ -200,7 +200,7 @@ that is not in quorumlock's format, it may have been application data, so it is
 printed in full, with its expiry, as a command that restores it. That waits for
 a slow reader of standard error. It reads the key first: a master that does not
 answer within --timeout gets no delete, and its key is reported as unknown. If
-a value is larger than 64 MiB, nothing is deleted, and the exit status is 1.
+it reads a value above 64 MiB, nothing is deleted, and the exit status is 1.
 
 With --json: {resource, released}. --force adds holder, if known, and masters,
 where granted means deleted and denied means no such key; released is false if
