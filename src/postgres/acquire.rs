@@ -142,6 +142,8 @@ struct Acquisition<'a> {
     attempts: u32,
     /// The first try is over.
     is_waiting: bool,
+    /// The wait ran out behind another request's first try, which the server had time to answer.
+    has_expired_in_queue: bool,
     /// A name collision or a wait for this handle has been logged.
     warned: bool,
     /// The time for the warning about any other long wait has passed.
@@ -177,6 +179,7 @@ impl<'a> Acquisition<'a> {
             began: clock::now(),
             attempts: 0,
             is_waiting: false,
+            has_expired_in_queue: false,
             warned: false,
             is_long: false,
             yielded: Mutex::default(),
@@ -332,6 +335,8 @@ impl<'a> Acquisition<'a> {
             turn = timeout(limit, enter(false)) => turn,
             turn = overtake => Ok(turn),
         };
+        self.has_expired_in_queue = self.time_left().is_zero();
+
         let Ok(turn) = turn else {
             return self.attempt(false).await;
         };
@@ -522,9 +527,10 @@ impl<'a> Acquisition<'a> {
         })
     }
 
-    /// Whether a request that begins now gets less than the grace for its answer.
+    /// Whether a request that begins now gets less than the grace for its answer, although no
+    /// earlier one has been waiting for the server.
     fn is_late(&self) -> bool {
-        self.time_left_with_grace() < GRACE
+        self.time_left_with_grace() < GRACE && !self.has_expired_in_queue
     }
 
     /// How much longer the request can queue for a connection, and still has the time to open one.

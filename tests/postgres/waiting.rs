@@ -90,12 +90,16 @@ async fn a_request_without_time_for_an_answer_does_not_blame_the_server() {
     assert!(text.contains("too little time for an answer"), "{text}");
     assert!(!text.contains("load"), "{text}");
 
-    // A server that had the whole wait is still suspected.
+    // A server that had the whole wait is still suspected, also by those that queued meanwhile.
     server.pause();
-    let result = locks.lock("free").wait(ms(1_000)).acquire().await;
+    let waits =
+        [1_500, 1_500, 1_000, 1_000].map(|wait| locks.lock("free").wait(ms(wait)).acquire());
+    let results = futures_util::future::join_all(waits).await;
     server.resume();
-    let text = result.unwrap_err().to_string();
-    assert!(text.contains("the server's load"), "{text}");
+    for result in results {
+        let text = result.unwrap_err().to_string();
+        assert!(text.contains("the server's load"), "{text}");
+    }
 }
 
 /// Whichever wins the race, the lock is held only if the waiter reports success.

@@ -102,6 +102,12 @@ impl Acquisition<'_> {
     }
 
     async fn checkout(&self, blocking: bool) -> Result<(Arc<Session>, bool), Fault> {
+        // Time that is lost from here on is lost to other requests, or to the server.
+        let timed_out = match self.is_late() {
+            true => late_request,
+            false => || Fault::new(FaultKind::Timeout),
+        };
+
         let checkout = pin!(async {
             if !blocking {
                 self.pool.cleaned_up(self.key.id).await;
@@ -109,20 +115,14 @@ impl Acquisition<'_> {
             let slot = self.slot().await?;
             // A whole crowd can get here at once, too late to use the logins that it would start.
             if self.time_left_with_grace().is_zero() {
-                return Err(late_request());
+                return Err(timed_out());
             }
             self.pool.checkout(slot).await
         });
         let limit = self.time_limit().saturating_add(GRACE);
-        let is_late = self.is_late();
         let result = self.pool.await_login(self.began, limit, checkout).await;
-        let result = result.unwrap_or_else(|| {
-            Err(match self.pool.awaited_provider() {
-                Some(provider) => provider,
-                None if is_late => late_request(),
-                None => Fault::new(FaultKind::Timeout),
-            })
-        });
+        let result =
+            result.unwrap_or_else(|| Err(self.pool.awaited_provider().unwrap_or_else(timed_out)));
 
         // A stated limit refuses the request itself. A default one gives way, until the server refuses.
         result.map_err(|fault| {
