@@ -63,7 +63,8 @@ const RULES: &[Rule] = &[
     }),
     (" takes ", token_is_the_highest_count),
     ("confirm the raise", |clause| {
-        !clause.has_event(|what| matches!(what, EventKind::Wins(_)))
+        clause.requests(RequestKind::Raise).next().is_some()
+            && !clause.has_event(|what| matches!(what, EventKind::Wins(_)))
     }),
     ("The token needs a quorum", |clause| {
         clause.sentence().contains("the raise")
@@ -534,13 +535,44 @@ fn random(world: World, seed: u64) -> Outcome {
     simulated(draw_with(world, 12, seed), run)
 }
 
+fn trace_of(name: &str, changes: &[&str]) -> String {
+    let run = changed(name, changes);
+    narrate(&run.plan, &run.history, &run.findings).to_string()
+}
+
 #[test]
 fn an_extension_that_a_release_overtakes_has_not_failed() {
-    let run = changed("split-votes", &[]);
-    let trace = narrate(&run.plan, &run.history, &run.findings).to_string();
+    let majority_gone = [
+        "a.work=333ms",
+        r#"fault={kind="partition",client="b",master=["M1","M2","M3"],for="120s",at="330ms"}"#,
+    ];
 
-    assert!(!trace.contains("fails to extend"), "{trace}");
-    assert!(trace.contains("but releases it before"), "{trace}");
+    for trace in [
+        trace_of("split-votes", &[]),
+        trace_of("basics-healthy", &majority_gone),
+    ] {
+        assert!(!trace.contains("fails to extend"), "{trace}");
+        assert!(trace.contains("but releases it before"), "{trace}");
+    }
+}
+
+#[test]
+fn no_master_is_blamed_for_a_raise_that_a_paused_client_never_sent() {
+    let pause = r#"fault={kind="pause",client="a",for="1500ms",when="a granted 2"}"#;
+    let trace = trace_of("split-votes", &["seed=11", "fencing=on", pause]);
+
+    assert!(trace.contains("does not arrive in time"), "{trace}");
+    assert!(!trace.contains("confirm the raise"), "{trace}");
+}
+
+#[test]
+fn only_a_jump_of_the_counters_is_put_down_to_the_clock() {
+    let jumped = trace_of("restart-of-all", &["fencing=on"]);
+    assert!(jumped.contains("the time in microseconds"), "{jumped}");
+
+    let copied = trace_of("fencing-counter-lost", &["restarts=default"]);
+    assert!(copied.contains("restores the fencing counter"), "{copied}");
+    assert!(!copied.contains("the time in microseconds"), "{copied}");
 }
 
 #[test]

@@ -152,8 +152,17 @@ impl Narrator<'_> {
         if ended.is_none() && self.history.ended < deadline {
             return Outcome::Unfinished;
         }
+
+        // A hold that ends while a quorum can still answer has seen no failure.
+        let ends_early = ended.is_some_and(|event| self.history.events[event].at < deadline);
         if extended().count() < quorum {
-            return Outcome::NoQuorum;
+            let requests = self.exchanges(bundle, RequestKind::Extend);
+            let open = requests.filter(|request| request.heard_before(ended).is_none());
+            let confirmed = extended().filter(|request| request.heard_before(ended).is_some());
+            return match ends_early && open.count() + confirmed.count() >= quorum {
+                true => Outcome::Unfinished,
+                false => Outcome::NoQuorum,
+            };
         }
         if self.is_naive(token.client) {
             return Outcome::KeyExtended;
@@ -165,7 +174,6 @@ impl Narrator<'_> {
             return Outcome::Redundant;
         }
 
-        let ends_early = ended.is_some_and(|event| self.history.events[event].at < deadline);
         match ends_early || timely().count() >= quorum {
             true => Outcome::Unfinished,
             false => Outcome::TooFewReplies,

@@ -62,9 +62,20 @@ impl Narrator<'_> {
             .filter(|grant| count_of(grant) < Some(highest));
         let low: Vec<u8> = low.map(|grant| grant.message.master).collect();
 
+        // An attempt that was over when these grants arrived has raised nothing, and chosen no token.
+        let has_raised = self.exchanges(bundle, RequestKind::Raise).next().is_some();
+        if !low.is_empty() && !has_raised && !self.has_won(token) {
+            return String::new();
+        }
+
         let (a, counts) = (client(token.client), list(counts()));
         let second_round = self.second_round(bundle, token, &low);
         format!(". {masters} {verb} {counts}, so {a} takes {highest}{second_round}")
+    }
+
+    fn has_won(&self, token: TokenId) -> bool {
+        let decided = self.milestones(token).decided;
+        decided.is_some_and(|event| matches!(self.history.events[event].what, EventKind::Wins(_)))
     }
 
     /// A clause on the raises of the masters whose counters were `low`.
@@ -80,12 +91,10 @@ impl Narrator<'_> {
 
         let unconfirmed = low.iter().filter(|master| !confirmed.contains(master));
         let unconfirmed: Vec<u8> = unconfirmed.copied().collect();
-        let has_won = decided
-            .is_some_and(|event| matches!(self.history.events[event].what, EventKind::Wins(_)));
 
         if low.is_empty() {
             String::new()
-        } else if has_won || unconfirmed.is_empty() {
+        } else if self.has_won(token) || unconfirmed.is_empty() {
             format!(" and raises {}", self.masters(confirmed))
         } else if refused.is_empty() {
             let does = if unconfirmed.len() == 1 { "does" } else { "do" };
@@ -113,8 +122,25 @@ impl Narrator<'_> {
             none if none.is_empty() => {
                 "reads the fencing counters, since a master may have lost its own".to_owned()
             }
+            restored if self.jumps_to_clock(bundle) => format!(
+                "restores the fencing counter of {restored}. That is the time in microseconds, \
+                 since too few masters have kept their counters"
+            ),
             restored => format!("restores the fencing counter of {restored}"),
         }
+    }
+
+    /// Whether a restoration stores more than any counter has ever had, which only the clock gives.
+    fn jumps_to_clock(&self, bundle: &Bundle) -> bool {
+        let raises = self.exchanges(bundle, RequestKind::Spread);
+        let stored = raises.filter_map(|raise| raise.counter);
+        let stored = stored.filter(|(from, to)| from != to).map(|(_, to)| to);
+
+        let changes = self.annotations.counter_changes.iter();
+        let others = changes.filter(|change| !bundle.events.contains(&change.event));
+        let earlier = others.filter(|change| Some(&change.event) < bundle.events.last());
+        let initial = self.annotations.initial_counters.iter().copied();
+        stored.max() > earlier.map(|change| change.to).chain(initial).max()
     }
 
     /// Sentences on the counters that a crash or a failover sets back, or nothing.

@@ -13,7 +13,7 @@ const ITEMS: [(&str, &str); 20] = [
     ("pays reads", "read"),
     ("pays", "write"),
     ("key", "stored key"),
-    ("counter", "fencing counter"),
+    ("counter", "fencing counter (→: raised)"),
     ("dot yes", "request succeeds"),
     ("dot no", "request is refused"),
     ("dot quiet", "bookkeeping request"),

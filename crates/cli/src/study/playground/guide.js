@@ -203,7 +203,7 @@ const LESSONS = [
     setup: `Here clients present tokens only when they write, and ${A} resumes while ${B} works.`,
     question: `${B} has token 2. Does the account reject the write of ${A}, with token 1?`,
     outcome: `The account has not seen token 2, so it accepts token 1. ${B} has already read "unpaid", and charges it again.`,
-    conclusion: `In short: Redlock rests on A1 to A6. Present the token before you read, and
+    conclusion: `In short: safety rests on A1 to A6. Present the token before you read, and
       <a href="#scenario=payment-fenced-writes&amp;set=fence-reads=on">this write is rejected</a>.`,
   },
 ];
