@@ -320,6 +320,51 @@ def test_child_neither_inherits_a_sinks_mutex_nor_repeats_samples(program):
 
 
 @pytest.mark.parametrize(
+    "fork",
+    [
+        "child()",
+        "subprocess.run(['echo', 'the child runs'], preexec_fn=os.setsid)",
+        "asyncio.run(in_a_loop())",
+    ],
+    ids=["os", "subprocess", "loop"],
+)
+def test_signal_while_a_fork_waits_for_a_sink_is_raised_and_no_child_runs(program, fork):
+    scenario = f"""
+    import asyncio, signal, subprocess
+    quorumlock._reporter._FORK_SECONDS = 600
+    entered, handled, main = threading.Event(), threading.Event(), threading.get_ident()
+
+    def record():
+        entered.set()
+        # A signal just before the wait would not end it, so it is repeated.
+        while not handled.wait(0.01):
+            signal.pthread_kill(main, signal.SIGTERM)
+
+    def exit_in_the_wait(_number, frame):
+        is_waiting = frame.f_code.co_qualname.startswith("_pause_sinks.")
+        if is_waiting and not handled.is_set():
+            handled.set()
+            sys.exit(7)
+
+    def child():
+        os.fork() or print("the child runs") or os._exit(0)
+
+    async def in_a_loop():
+        child()
+
+    signal.signal(signal.SIGTERM, exit_in_the_wait)
+    use_opentelemetry(Meter(record))
+    lock()
+    entered.wait()
+    try:
+        {fork}
+    except SystemExit as error:
+        print(error.code, os.wait()[1])
+    """
+    program(PRELUDE + scenario).finish("7 0\n")
+
+
+@pytest.mark.parametrize(
     "patch",
     ["from gevent import monkey; monkey.patch_all()", "import eventlet; eventlet.monkey_patch()"],
 )

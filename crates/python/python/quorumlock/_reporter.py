@@ -16,7 +16,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 
-from . import _clock, _native, _old_gevent, _shutdown, _threads
+from . import _clock, _forks, _native, _old_gevent, _shutdown, _threads
 from ._wait import pause, wait_async, wait_for_keys
 
 # Takes a metric's name and the values of its labels. Its result adds to that counter, or
@@ -179,7 +179,7 @@ def _log_failure(library: str, sink: Sink) -> None:
 
 
 def _pause_sinks() -> None:
-    _reporting.acquire(timeout=_FORK_SECONDS)
+    _forks.wait_in_hook(lambda: _reporting.acquire(timeout=_FORK_SECONDS))
 
 
 def _resume_sinks() -> None:
