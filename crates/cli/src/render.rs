@@ -6,6 +6,7 @@
 use std::fmt::Display;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::thread::Builder;
 use std::time::Duration;
@@ -18,6 +19,9 @@ use tokio::sync::oneshot;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::sanitize::{self, redact};
+
+/// Whether a write to a full non-blocking stream waits for its reader, instead of failing.
+static WAITS_FOR_READERS: AtomicBool = AtomicBool::new(false);
 
 /// A subcommand's result.
 #[derive(Debug)]
@@ -186,14 +190,20 @@ fn write_line(stream: impl Write + AsFd, text: impl Display) -> io::Result<()> {
     stream.flush()
 }
 
-/// Waits for a stream's reader even if another process has made the stream non-blocking.
+/// Keeps all further output whole, even if another process has made its stream non-blocking.
+pub(crate) fn wait_for_readers() {
+    WAITS_FOR_READERS.store(true, Ordering::Relaxed);
+}
+
+/// A stream that obeys [`wait_for_readers`].
 struct Blocking<W>(W);
 
 impl<W: AsFd> Blocking<W> {
     fn retry<T>(&mut self, operation: impl Fn(&mut W) -> io::Result<T>) -> io::Result<T> {
+        let waits = WAITS_FOR_READERS.load(Ordering::Relaxed);
         loop {
             match operation(&mut self.0) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                Err(error) if waits && error.kind() == ErrorKind::WouldBlock => {
                     // The next attempt reports any error.
                     poll(&mut [PollFd::new(&self.0, PollFlags::OUT)], None).unwrap_or_default();
                 }

@@ -55,6 +55,9 @@ async fn by_force(
     name: &[u8],
     slot: usize,
 ) -> Result<Answer, Failure> {
+    // The output may be the only copy of a deleted value.
+    render::wait_for_readers();
+
     let resource = slot_name(name, slot);
     let key = [settings.prefix().unwrap_or_default(), &resource].concat();
     let answers = match redlock.force_release(&resource).await {

@@ -242,6 +242,18 @@ fn json_is_written_whole_into_a_non_blocking_pipe() {
 }
 
 #[test]
+fn other_subcommands_do_not_wait_for_a_full_non_blocking_pipe() {
+    let fleet = Fleet::start(1);
+    let (_unread, mut writer) = io::pipe().unwrap();
+    rustix::io::ioctl_fionbio(&writer, true).unwrap();
+    while io::Write::write(&mut writer, b"x").is_ok() {}
+
+    let mut command = on(&fleet);
+    command.args(words("acquire k")).stdout(writer);
+    Said::from(command.output().unwrap()).expect(1);
+}
+
+#[test]
 fn a_closed_pipe_or_a_signal_ends_the_wait_for_a_reader() {
     let fleet = Fleet::start(1);
     let (mut child, reader) = release_into_pipe(&fleet, true);
