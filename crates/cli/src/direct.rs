@@ -11,9 +11,9 @@ use quorumlock::quorum::RESERVED_PREFIX;
 use quorumlock::redis::aio::ConnectionLike;
 use quorumlock::redis::{Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisResult, Value};
 use quorumlock::{Fault, FaultKind, MasterAddress};
-use uuid::{Uuid, Variant};
 
 use crate::failure::Failure;
+use crate::holder::is_own_token;
 use crate::names;
 use crate::settings::Settings;
 
@@ -316,13 +316,6 @@ impl Connection {
 /// lock values.
 fn is_own_lock(start: &[u8]) -> bool {
     start.starts_with(RESERVED_PREFIX) || is_own_token(start)
-}
-
-/// Whether a value is a random UUID in 32 hexadecimal digits, as this library's tokens are.
-pub(crate) fn is_own_token(value: &[u8]) -> bool {
-    let is_random =
-        |uuid: Uuid| uuid.get_version_num() == 4 && uuid.get_variant() == Variant::RFC4122;
-    value.len() == 32 && Uuid::try_parse_ascii(value).is_ok_and(is_random)
 }
 
 /// Why a scan ended. Of several scans, the greatest counts.

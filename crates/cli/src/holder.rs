@@ -1,28 +1,16 @@
-//! The identity of a lock's holder: the `--label` option and the JSON form.
+//! Recognizes and describes a lock's holder.
 
 use std::time::UNIX_EPOCH;
 
-use quorumlock::quorum::MAX_LABEL_BYTES;
-use quorumlock::{BadInput, DisabledFeature, Holder, Redlock};
+use quorumlock::Holder;
 use serde_json::{Value, json};
+use uuid::{Uuid, Variant};
 
-use crate::failure::Failure;
-use crate::render;
-
-/// Rejects an oversized label before connecting.
-pub(crate) fn check_label(label: Option<&str>) -> Result<(), Failure> {
-    if label.is_some_and(|label| label.len() > MAX_LABEL_BYTES) {
-        return Err(Failure::bad_input(BadInput::LabelTooLong.to_string()));
-    }
-    Ok(())
-}
-
-/// Says why a `--label` was not recorded. Call it on a closed handle, which has all replies.
-pub(crate) fn warn_if_unrecorded(redlock: &Redlock) {
-    let feature = DisabledFeature::HolderIdentity;
-    if redlock.disabled_features().contains(&feature) {
-        render::complain(&feature.to_string());
-    }
+/// Whether a value is a random UUID in 32 hexadecimal digits, as this library's tokens are.
+pub(crate) fn is_own_token(value: &[u8]) -> bool {
+    let is_random =
+        |uuid: Uuid| uuid.get_version_num() == 4 && uuid.get_variant() == Variant::RFC4122;
+    value.len() == 32 && Uuid::try_parse_ascii(value).is_ok_and(is_random)
 }
 
 /// `{host, pid, since_ms, label}`.

@@ -96,7 +96,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
     let answer = match cli.subcommand {
         Action::Run(args) => Ok(runtime.block_on(run::run(&settings, args))),
         Action::Acquire(args) => {
-            holder::check_label(args.label.as_deref())?;
+            commands::label::check(args.label.as_deref())?;
             session::check_ttl(&settings, args.ttl)?;
             let waiting = Waiting::begin(args.wait);
             let waiting = waiting.for_lock(&settings, &args.resource, args.sharing.permits);

@@ -12,7 +12,7 @@ use quorumlock::quorum::Readers;
 use quorumlock::{Answer, MasterAnswer};
 use serde_json::{Map, Value, json};
 
-use crate::direct::is_own_token;
+use crate::holder::is_own_token;
 use crate::sanitize::{escape_controls, is_terminal_control};
 use crate::{durations, holder, names};
 

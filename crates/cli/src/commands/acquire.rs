@@ -4,12 +4,13 @@ use quorumlock::Redlock;
 use quorumlock::any::Guard;
 use serde_json::{Map, Value, json};
 
+use super::label;
 use crate::args::Acquire;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;
 use crate::waiting::Waiting;
-use crate::{holder, names, session, settings};
+use crate::{names, session, settings};
 
 pub(crate) const MAY_REPEAT: &str = "the fencing token may repeat: too many masters may have lost their counters; `quorumlock doctor` names the remedy";
 
@@ -31,7 +32,7 @@ pub(crate) async fn acquire(
     };
     if args.label.is_some() {
         session::close(redlock).await;
-        holder::warn_if_unrecorded(redlock);
+        label::warn_if_unrecorded(redlock);
     }
     let (grants, fence) = (guard.grants(), guard.fence());
     let may_repeat = guard.fence_may_repeat();

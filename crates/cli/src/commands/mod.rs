@@ -6,6 +6,7 @@ pub(crate) mod extend;
 pub(crate) mod forget;
 #[cfg(feature = "postgres")]
 pub(crate) mod holders;
+pub(crate) mod label;
 pub(crate) mod maintain;
 pub(crate) mod masters;
 pub(crate) mod raise_fence;

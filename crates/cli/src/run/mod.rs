@@ -22,6 +22,7 @@ use rustix::process::{Signal, kill_current_process_group};
 use crate::args::Run;
 use crate::clock::Instant;
 use crate::commands::acquire::MAY_REPEAT;
+use crate::commands::label;
 use crate::durations::show;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -95,7 +96,7 @@ impl Plan {
     fn check(settings: &Settings, mut args: Run) -> Result<Self, Failure> {
         // `--conflict-exit 0` declares contention normal.
         args.wait.quiet |= args.conflict_exit == Some(0);
-        crate::holder::check_label(args.label.as_deref())?;
+        label::check(args.label.as_deref())?;
         let resource = settings::resource(args.resource.name())?;
         let ttl = args
             .ttl
@@ -243,7 +244,7 @@ async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure>
     };
     session::close_any(&locks).await;
     if labelled && let Locks::Redlock(redlock) = &locks {
-        crate::holder::warn_if_unrecorded(redlock);
+        label::warn_if_unrecorded(redlock);
     }
     name_forget(result, &plan)
 }
