@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-PAGE = HERE.parent / "cli/src/study/playground"
+PAGE = HERE.parent / "cli/src/commands/study/playground"
 TEMPLATES = HERE.parent / "lab/templates"
 
 

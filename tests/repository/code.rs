@@ -176,7 +176,7 @@ fn only_the_laboratory_disables_protocol_rules() {
         let is_test = path.starts_with("crates/cli/tests/");
         assert!(
             is_test
-                || path.starts_with("crates/cli/src/study/")
+                || path.starts_with("crates/cli/src/commands/study/")
                 || path == "crates/cli/src/args/study.rs",
             "{path}"
         );

@@ -43,7 +43,7 @@ fn documented_msrv_and_features_match_the_manifest() {
 
 #[test]
 fn documented_exit_statuses_match_the_command() {
-    let code = read("crates/cli/src/exit.rs");
+    let code = read("crates/cli/src/sys/exit.rs");
     let numbers: BTreeSet<String> = code
         .lines()
         .filter_map(|line| line.trim().strip_prefix("Exit::")?.split_once("=> "))
@@ -52,7 +52,7 @@ fn documented_exit_statuses_match_the_command() {
         .collect();
     assert!(
         !numbers.is_empty(),
-        "no numbers found in crates/cli/src/exit.rs"
+        "no numbers found in crates/cli/src/sys/exit.rs"
     );
     let mut documented: BTreeSet<String> =
         rows_below(&read("docs/languages.md"), "| exit status |")

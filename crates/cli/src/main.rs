@@ -1,48 +1,27 @@
 //! The `quorumlock` command: argument parsing, dispatch and exit status.
 
 mod args;
-mod bench;
-mod clock;
+mod client;
 mod commands;
-mod dates;
-mod direct;
-mod doctor;
-mod durations;
-mod enclosing;
-mod exit;
-mod failure;
-mod help;
-mod hints;
-mod holder;
-mod layout;
-mod locks;
-mod names;
-mod process;
+mod output;
 #[cfg(test)]
 mod proptests;
-mod removed;
-mod render;
-mod run;
-mod sanitize;
-mod session;
-mod settings;
-mod signals;
-mod study;
-mod thread;
-mod unmarked;
+mod sys;
 mod usage;
-mod waiting;
-mod warden;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use args::{Action, Cli, Masters};
-use exit::Exit;
-use failure::Failure;
-
-use settings::Settings;
-use waiting::Waiting;
+use client::session;
+use client::settings::{self, Settings};
+use client::waiting::Waiting;
+use commands::run::{self, warden};
+use commands::{bench, doctor, study};
+use output::failure::Failure;
+use output::render;
+use sys::exit::Exit;
+use sys::signals;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();

@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
 use crate::args::Cli;
-use crate::sanitize::{self, redact};
-use crate::{durations, names};
+use crate::output::sanitize::{self, redact};
+use crate::output::{durations, names};
 
 /// Uses a fixed seed unless the environment sets one.
 fn config() -> Config {

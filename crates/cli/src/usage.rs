@@ -3,10 +3,11 @@
 use std::ffi::OsStr;
 use std::io::ErrorKind;
 
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::render::{self, err, machine_readable, out, stdout_failed};
-use crate::{run, settings};
+use crate::client::settings;
+use crate::commands::run;
+use crate::output::failure::Failure;
+use crate::output::render::{self, err, machine_readable, out, stdout_failed};
+use crate::sys::exit::Exit;
 
 /// Prints clap's output. Help and version succeed; anything else is a usage error.
 pub(crate) fn report(error: &clap::Error, arguments: &[impl AsRef<OsStr>]) -> Exit {

@@ -4,13 +4,14 @@
 //! It compiles the command's own source files, so that no published crate has to export them.
 #![cfg(target_family = "wasm")]
 
-#[path = "../../cli/src/hints.rs"]
-mod hints;
-#[path = "../../cli/src/study/portable/mod.rs"]
+#[path = "../../cli/src/output"]
+mod output {
+    mod hints;
+    #[expect(dead_code, reason = "shared with the command")]
+    pub(crate) mod sanitize;
+}
+#[path = "../../cli/src/commands/study/portable/mod.rs"]
 mod portable;
-#[path = "../../cli/src/sanitize.rs"]
-#[expect(dead_code, reason = "shared with the command")]
-mod sanitize;
 
 use portable::playground::{scenarios, search, simulate};
 use serde_json::json;

@@ -8,7 +8,7 @@ use quorumlock::Schedule;
 use quorumlock::any::Lock;
 use quorumlock::quorum::MAX_PERMITS;
 
-use crate::durations;
+use crate::output::durations;
 
 // Headings of options in the help.
 const SHARING: &str = "Sharing the lock";

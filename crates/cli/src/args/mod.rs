@@ -6,6 +6,7 @@
 )]
 
 mod headings;
+mod help;
 mod kinds;
 mod parse;
 pub(crate) mod study;
@@ -21,7 +22,7 @@ use quorumlock::Restarts;
 
 pub(crate) use self::kinds::{Periodic, Sharing};
 use self::study::Study;
-use crate::{durations, help};
+use crate::output::durations;
 
 // Headings of options in the help.
 const WAITING: &str = "Waiting";
@@ -467,7 +468,7 @@ mod tests {
             Cli::command()
                 .render_long_help()
                 .to_string()
-                .contains(crate::exit::table!())
+                .contains(crate::sys::exit::table!())
         );
     }
 

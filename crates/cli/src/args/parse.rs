@@ -8,7 +8,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use quorumlock::MasterAddress;
 
 use super::{Action, Cli, definition};
-use crate::{durations, sanitize};
+use crate::output::{durations, sanitize};
 
 impl Cli {
     /// Parses a command line. An error quotes no password and no terminal escape.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorumlock_lab::search::FAULTS;
 
-use crate::{durations, help};
+use super::help;
+use crate::output::durations;
 
 /// Upper limit of seeds and counts, so that their sum cannot overflow.
 const MOST: u64 = 1 << 62;

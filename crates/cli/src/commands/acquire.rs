@@ -6,11 +6,12 @@ use serde_json::{Map, Value, json};
 
 use super::label;
 use crate::args::Acquire;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::render::Answer;
-use crate::waiting::Waiting;
-use crate::{names, session, settings};
+use crate::client::waiting::Waiting;
+use crate::client::{session, settings};
+use crate::output::failure::Failure;
+use crate::output::names;
+use crate::output::render::Answer;
+use crate::sys::exit::Exit;
 
 pub(crate) const MAY_REPEAT: &str = "the fencing token may repeat: too many masters may have lost their counters; `quorumlock doctor` names the remedy";
 

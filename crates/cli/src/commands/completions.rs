@@ -3,8 +3,8 @@
 use clap_complete::Shell;
 
 use crate::args;
-use crate::exit::Exit;
-use crate::render::Answer;
+use crate::output::render::Answer;
+use crate::sys::exit::Exit;
 
 /// The script for this shell.
 pub(crate) fn completions(shell: Shell) -> Answer {

@@ -6,10 +6,11 @@ use serde_json::{Map, Value, json};
 
 use super::slot::check_other_slots;
 use crate::args::Extend;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::render::Answer;
-use crate::{names, settings};
+use crate::client::settings;
+use crate::output::failure::Failure;
+use crate::output::names;
+use crate::output::render::Answer;
+use crate::sys::exit::Exit;
 
 /// Extends, if the token still owns the lock.
 pub(crate) async fn extend(redlock: &Redlock, args: &Extend) -> Result<Answer, Failure> {

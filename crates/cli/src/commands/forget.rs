@@ -6,13 +6,14 @@ use quorumlock::Redlock;
 use quorumlock::any::Lock;
 use serde_json::{Map, Value, json};
 
+use super::unmarked;
 use crate::args::Forget;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::render::Answer;
-use crate::settings::{self, Settings};
-use crate::waiting::Waiting;
-use crate::{dates, names, unmarked};
+use crate::client::settings::{self, Settings};
+use crate::client::waiting::Waiting;
+use crate::output::failure::Failure;
+use crate::output::render::Answer;
+use crate::output::{dates, names};
+use crate::sys::exit::Exit;
 
 pub(crate) async fn forget(
     settings: &Settings,
@@ -58,16 +59,16 @@ async fn forget_on_postgres(
     waiting: &Waiting,
 ) -> Result<Exit, Failure> {
     let delete = async || {
-        let locks = crate::locks::connect(settings, waiting, false).await?;
+        let locks = crate::client::backend::connect(settings, waiting, false).await?;
         let forgotten = waiting
             .perform(locks.lock(resource), Lock::forget_period)
             .await;
-        crate::session::close_any(&locks).await;
+        crate::client::session::close_any(&locks).await;
         Ok(answer(resource, forgotten?))
     };
 
     // A signal needs no cleanup, since the lock ends with this process.
-    crate::session::run_unconnected(settings, delete).await
+    crate::client::session::run_unconnected(settings, delete).await
 }
 
 fn answer(resource: &[u8], start: Option<SystemTime>) -> Answer {

@@ -9,13 +9,14 @@ use quorumlock::{Answer as Reply, Error, Fault, FaultKind};
 use serde_json::{Map, Value, json};
 
 use crate::args::Status;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::locks::{ONLY_ONE, server};
-use crate::render::{self, Answer};
-use crate::sanitize::redact;
-use crate::settings::Settings;
-use crate::{dates, names, settings};
+use crate::client::backend::{ONLY_ONE, server};
+use crate::client::settings;
+use crate::client::settings::Settings;
+use crate::output::failure::Failure;
+use crate::output::render::{self, Answer};
+use crate::output::sanitize::redact;
+use crate::output::{dates, names};
+use crate::sys::exit::Exit;
 
 /// The pid of a prepared transaction.
 const NO_PROCESS: i32 = 0;

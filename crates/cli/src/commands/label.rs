@@ -3,8 +3,8 @@
 use quorumlock::quorum::MAX_LABEL_BYTES;
 use quorumlock::{BadInput, DisabledFeature, Redlock};
 
-use crate::failure::Failure;
-use crate::render;
+use crate::output::failure::Failure;
+use crate::output::render;
 
 /// Rejects an oversized label before connecting.
 pub(crate) fn check(label: Option<&str>) -> Result<(), Failure> {

@@ -4,13 +4,15 @@ use quorumlock::__private::repair_masters;
 use quorumlock::{Answer as Reply, FaultKind, MasterAnswer, Membership, Redlock, Restarts};
 use serde_json::json;
 
+use super::unmarked;
 use crate::args::Maintenance;
-use crate::exit::Exit;
-use crate::failure::{Failure, master};
-use crate::render::{self, Answer};
-use crate::sanitize::redact;
-use crate::settings::Settings;
-use crate::{durations, session, unmarked};
+use crate::client::session;
+use crate::client::settings::Settings;
+use crate::output::durations;
+use crate::output::failure::{Failure, master};
+use crate::output::render::{self, Answer};
+use crate::output::sanitize::redact;
+use crate::sys::exit::Exit;
 
 const UNCONFIRMED: &str = "this cannot be undone, and a fenced client from the first release of 0.1.0, or one without \
     the permission ~quorumlock:floor:*, would repeat tokens afterwards; confirm with --no-old-clients that none remains";

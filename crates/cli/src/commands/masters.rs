@@ -6,10 +6,11 @@ use quorumlock_masters::local::{self, LocalError, LocalMaster, Role, Started};
 use serde_json::{Value, json};
 
 use crate::args::Masters;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::render::Answer;
-use crate::{names, settings};
+use crate::client::settings;
+use crate::output::failure::Failure;
+use crate::output::names;
+use crate::output::render::Answer;
+use crate::sys::exit::Exit;
 
 /// Default number of masters; tolerates two failures.
 const COUNT: usize = 5;

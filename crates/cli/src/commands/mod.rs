@@ -1,7 +1,9 @@
-//! The smaller subcommands, one per module. Each returns its result for the caller to print.
+//! The subcommands, one per module, and what only they share.
 
 pub(crate) mod acquire;
+pub(crate) mod bench;
 pub(crate) mod completions;
+pub(crate) mod doctor;
 pub(crate) mod extend;
 pub(crate) mod forget;
 #[cfg(feature = "postgres")]
@@ -11,5 +13,8 @@ pub(crate) mod maintain;
 pub(crate) mod masters;
 pub(crate) mod raise_fence;
 pub(crate) mod release;
+pub(crate) mod run;
 mod slot;
 pub(crate) mod status;
+pub(crate) mod study;
+mod unmarked;

@@ -5,10 +5,11 @@ use quorumlock::quorum::Fence;
 use serde_json::{Map, Value, json};
 
 use crate::args::RaiseFence;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::render::Answer;
-use crate::{names, settings};
+use crate::client::settings;
+use crate::output::failure::Failure;
+use crate::output::names;
+use crate::output::render::Answer;
+use crate::sys::exit::Exit;
 
 /// Raises the counters of a quorum, and never lowers one.
 pub(crate) async fn raise_fence(redlock: &Redlock, args: &RaiseFence) -> Result<Answer, Failure> {

@@ -7,12 +7,12 @@ use serde_json::{Map, Value, json};
 use super::slot::{check_other_slots, other_taken_slots};
 use super::status;
 use crate::args::Release;
-use crate::exit::Exit;
-use crate::failure::{Failure, master};
-use crate::render::{self, Answer};
-use crate::sanitize::{escape_controls, redact};
-use crate::settings::{self, Settings};
-use crate::{holder, names, removed};
+use crate::client::settings::{self, Settings};
+use crate::output::failure::{Failure, master};
+use crate::output::render::{self, Answer};
+use crate::output::sanitize::{escape_controls, redact};
+use crate::output::{holder, names, removed};
+use crate::sys::exit::Exit;
 
 pub(crate) async fn release(
     redlock: &Redlock,

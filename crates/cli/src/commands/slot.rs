@@ -2,8 +2,8 @@
 
 use quorumlock::{Redlock, Status, Verdict};
 
-use crate::failure::Failure;
-use crate::names;
+use crate::output::failure::Failure;
+use crate::output::names;
 
 /// Fails if `token`, which does not hold the slot `given`, holds another slot of the semaphore.
 pub(super) async fn check_other_slots(

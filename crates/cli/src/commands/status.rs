@@ -15,12 +15,12 @@ use serde_json::json;
 use self::hold_time::{HoldTime, HoldTracker};
 use self::obstacles::{Obstacles, Unconfirmed};
 use crate::args::Status;
-use crate::direct::ScanEnd;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::layout;
-use crate::render::{self, Answer};
-use crate::settings::{self, Settings};
+use crate::client::direct::ScanEnd;
+use crate::client::settings::{self, Settings};
+use crate::output::failure::Failure;
+use crate::output::layout;
+use crate::output::render::{self, Answer};
+use crate::sys::exit::Exit;
 
 /// The library's default maximum TTL, assumed unless `--max-ttl` is given.
 const LONGEST_TTL: Duration = Duration::from_secs(60);

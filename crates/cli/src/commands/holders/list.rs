@@ -5,10 +5,10 @@ use quorumlock::postgres::Locks;
 use serde_json::{Map, Value, json};
 
 use super::{describe_holders, sessions_to_json};
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::names;
-use crate::render::Answer;
+use crate::output::failure::Failure;
+use crate::output::names;
+use crate::output::render::Answer;
+use crate::sys::exit::Exit;
 
 pub(super) async fn all(locks: &Locks) -> Result<Answer, Failure> {
     let Listing { locks, quarantine } = list_locks(locks).await?;

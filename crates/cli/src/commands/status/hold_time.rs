@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorumlock::Verdict;
 
 use super::Snapshot;
-use crate::clock::Instant;
+use crate::sys::clock::Instant;
 
 /// A lock's observed hold time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use serde_json::{Map, Value, json};
 
 use super::Snapshot;
 use super::text::NOT_A_LOCK;
-use crate::sanitize::redact;
-use crate::{dates, names};
+use crate::output::sanitize::redact;
+use crate::output::{dates, names};
 
 /// Omits the fencing token and hold time if they are unknown. Only a resource that `is_named` was
 /// searched for permits; a listing has an entry for each slot instead.
@@ -51,7 +51,7 @@ pub(super) fn snapshot(snapshot: &Snapshot, is_named: bool) -> Value {
     }
     json.insert(
         "holder".to_owned(),
-        json!(status.holder().map(crate::holder::to_json)),
+        json!(status.holder().map(crate::output::holder::to_json)),
     );
     if is_named {
         let permits = status.permits().ok();
@@ -86,7 +86,7 @@ fn permit((slot, status): (usize, &Status)) -> Value {
         Verdict::Held { token, .. } => names::put(&mut json, "token", &token),
         _ => drop(json.insert("token".to_owned(), Value::Null)),
     }
-    let holder = status.holder().map(crate::holder::to_json);
+    let holder = status.holder().map(crate::output::holder::to_json);
     json.insert("holder".to_owned(), json!(holder));
     Value::Object(json)
 }
@@ -131,7 +131,7 @@ fn master(master: &MasterStatus, snapshot: &Snapshot) -> Value {
     if let Some(holder) = master.holder()
         && snapshot.status.verdict() == Verdict::Unknown
     {
-        json.insert("holder".to_owned(), crate::holder::to_json(holder));
+        json.insert("holder".to_owned(), crate::output::holder::to_json(holder));
     }
     Value::Object(json)
 }

@@ -10,10 +10,10 @@ use quorumlock::quorum::{Certainty, quorum_of};
 use quorumlock::{KeyState, MasterStatus, Membership, Redlock, Verdict};
 
 use super::Snapshot;
-use crate::direct::{self, Entry, KeyFilter, QueryResult, ScanEnd, escape_glob};
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::settings::Settings;
+use crate::client::direct::{self, Entry, KeyFilter, QueryResult, ScanEnd, escape_glob};
+use crate::client::settings::Settings;
+use crate::output::failure::Failure;
+use crate::sys::exit::Exit;
 
 /// How many locks are shown at most.
 const MAX_LOCKS: usize = 1_000;

@@ -10,10 +10,10 @@ use serde_json::json;
 
 use super::Snapshot;
 use super::matching::REPLY_TIMEOUT;
-use crate::direct::{self, Entry, QueryResult, bytes, number};
-use crate::failure::Failure;
-use crate::sanitize::redact;
-use crate::settings::Settings;
+use crate::client::direct::{self, Entry, QueryResult, bytes, number};
+use crate::client::settings::Settings;
+use crate::output::failure::Failure;
+use crate::output::sanitize::redact;
 
 /// Why a client that connects now would get no vote from one master.
 pub(super) struct Obstacle {

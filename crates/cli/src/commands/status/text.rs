@@ -9,11 +9,11 @@ use quorumlock::{KeyState, MasterStatus, Membership, Status as LockStatus, Verdi
 use super::Snapshot;
 use super::hold_time::HoldTime;
 use super::obstacles::Obstacles;
-use crate::direct::ScanEnd;
-use crate::durations::show;
-use crate::holder::readers;
-use crate::sanitize::redact;
-use crate::{dates, layout, names};
+use crate::client::direct::ScanEnd;
+use crate::output::durations::show;
+use crate::output::holder::readers;
+use crate::output::sanitize::redact;
+use crate::output::{dates, layout, names};
 
 pub(super) const NOT_A_LOCK: &str = "not a lock: another type of value, or one that never expires";
 

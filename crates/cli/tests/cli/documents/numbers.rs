@@ -26,7 +26,7 @@ fn the_ttl_table_matches_the_state_machines() {
     let expected: Vec<String> = [5, 10, 30, 60]
         .map(|ttl| row_of_ttl(Duration::from_secs(ttl)))
         .into();
-    // The last column is about `quorumlock run`; a unit test in `src/run` checks it.
+    // The last column is about `quorumlock run`; a unit test in `src/commands/run` checks it.
     let rows = rows("| TTL |");
     let of_the_library = rows.iter().filter_map(|row| row.rsplitn(3, '|').nth(2));
     assert_eq!(of_the_library.collect::<Vec<_>>(), expected);

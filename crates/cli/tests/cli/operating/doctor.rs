@@ -1,7 +1,7 @@
 //! `doctor` finds each misconfiguration of real servers and attributes it to the right masters.
 //!
 //! Several faults share a run, one per master. Those that need several hosts are unit-tested in
-//! `src/doctor/checks/tests.rs`.
+//! `src/commands/doctor/checks/tests.rs`.
 
 use std::time::Duration;
 
