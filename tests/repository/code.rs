@@ -32,6 +32,9 @@ const ENGINE: [(&str, &[&str]); 6] = [
     ("thread", &["shared", "driver"]),
 ];
 
+/// The folders of the command. A file may use its own and earlier ones.
+const COMMAND: [&str; 5] = ["sys", "output", "args", "client", "commands"];
+
 /// Forbidden in the protocol core: runtimes, clients, clocks, randomness and networking.
 const IMPURE: [&str; 12] = [
     "tokio",
@@ -102,6 +105,27 @@ fn imports_within_the_engine_point_one_way() {
         for root in ["crate::engine::".to_owned(), "super::".repeat(depth)] {
             let upward = names_after(&root, &code)
                 .filter(|name| name != path[0] && !allowed.contains(&&**name));
+            faults.extend(upward.map(|name| format!("{}: uses {root}{name}", file.path)));
+        }
+    }
+    report(&faults);
+}
+
+#[test]
+fn the_commands_folders_import_only_lower_layers() {
+    let mut faults = Vec::new();
+    for file in sources(&["crates/cli/src"]) {
+        let path = Vec::from_iter(file.path.trim_end_matches(".rs").split('/').skip(3));
+        if matches!(path[..], ["main" | "usage" | "proptests"]) {
+            continue;
+        }
+        let layer = COMMAND.iter().position(|folder| *folder == path[0]);
+        let allowed = &COMMAND[..=layer.expect(&file.path)];
+
+        let depth = path.iter().filter(|name| **name != "mod").count();
+        let code = file.code();
+        for root in ["crate::".to_owned(), "super::".repeat(depth)] {
+            let upward = names_after(&root, &code).filter(|name| !allowed.contains(&&**name));
             faults.extend(upward.map(|name| format!("{}: uses {root}{name}", file.path)));
         }
     }
