@@ -5,7 +5,7 @@ use crate::hints::with_arguments;
 use crate::settings::With;
 use pyo3::prelude::*;
 use quorumlock::__private::settings::parse_restarts;
-use quorumlock::{Builder, Redlock, Restarts};
+use quorumlock::{Builder, FaultKind, Redlock, Restarts};
 use std::time::Duration;
 
 /// `quorumlock::Clearance` documents the methods.
@@ -49,9 +49,21 @@ impl Clearance {
         self.0.fault().map(with_arguments)
     }
 
-    /// The name of the fault's `FaultKind`.
+    /// A name for the fault's kind, on which `compat/_judge.py` branches.
     fn fault_kind(&self) -> Option<String> {
-        Some(format!("{:?}", self.0.fault()?.kind()))
+        let name = match self.0.fault()?.kind() {
+            FaultKind::Auth => "Auth",
+            FaultKind::NoPermission => "NoPermission",
+            FaultKind::NotAdmitted => "NotAdmitted",
+            FaultKind::NotConnected => "NotConnected",
+            FaultKind::Server => "Server",
+            FaultKind::Timeout => "Timeout",
+            FaultKind::Unresponsive => "Unresponsive",
+            FaultKind::Untrusted => "Untrusted",
+            // These need only differ, so that each gets its own warning.
+            other => return Some(format!("{other:?}")),
+        };
+        Some(name.to_owned())
     }
 
     fn is_misdirected(&self) -> bool {
