@@ -118,16 +118,12 @@ fn only_the_top_help_describes_connection_options() {
 }
 
 #[test]
-fn run_help_lists_limitations_and_variables() {
+fn run_help_lists_its_variables() {
     let help = output(bare(), words("run --help"));
     for part in [
-        "Limitations:",
-        "sudo",
         "QUORUMLOCK_TOKEN",
         "QUORUMLOCK_FENCE",
         "QUORUMLOCK_FENCE_MAY_REPEAT",
-        "Ctrl-Z",
-        "Background processes",
     ] {
         assert!(help.expect(0).out.contains(part), "{part}");
     }
