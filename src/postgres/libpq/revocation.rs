@@ -4,7 +4,7 @@
 //! Of several current ones, the newest decides.
 
 use super::config::TlsSettings;
-use super::tls::read;
+use super::tls::{is_ca_used_as_leaf, read};
 use crate::config::features::crypto_provider;
 use crate::config::verifier::ChainCheck;
 use crate::postgres::fault::FUTURE_LIST;
@@ -82,9 +82,7 @@ impl ChainCheck for RevocationLists {
                 Err(not_yet_valid())
             }
             // A server that presents the root itself cannot be checked.
-            Err(error) if error.to_string().contains("CaUsedAsEndEntity") => {
-                Err(UnknownRevocationStatus.into())
-            }
+            Err(error) if is_ca_used_as_leaf(&error) => Err(UnknownRevocationStatus.into()),
             Err(error) => Err(error),
         }
     }

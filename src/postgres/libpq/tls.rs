@@ -214,8 +214,8 @@ impl ChainCheck for Authorities {
         let (cert, algorithms) = (ParsedCertificate::try_from(leaf)?, self.algorithms.all);
         match verify_server_cert_signed_by_trust_anchor(&cert, &self.roots, chain, now, algorithms)
         {
-            // rustls has no variant for this error. The validity period is checked before it.
-            Err(error) if error.to_string().contains("CaUsedAsEndEntity") => {
+            // The validity period is checked before this.
+            Err(error) if is_ca_used_as_leaf(&error) => {
                 if !self.trusted.contains(leaf) {
                     return Err(rustls::CertificateError::UnknownIssuer.into());
                 }
@@ -230,4 +230,15 @@ impl ChainCheck for Authorities {
         }
         Ok(())
     }
+}
+
+/// Whether the server has presented an authority's certificate. rustls has no variant for that.
+pub(super) fn is_ca_used_as_leaf(error: &Error) -> bool {
+    let Error::InvalidCertificate(rustls::CertificateError::Other(other)) = error else {
+        return false;
+    };
+    matches!(
+        other.0.downcast_ref(),
+        Some(webpki::Error::CaUsedAsEndEntity)
+    )
 }
