@@ -1,11 +1,12 @@
-//! The advice of `docs/one-redis.md`, with and without persistence.
+//! The advice for one Redis in `docs/servers.md`, and what `docs/restarts.md` says that its restart
+//! costs, with and without persistence.
 
 use quorumlock_masters::{Fleet, Server};
 
 use super::Outcome::{Ran, Refused, Skipped};
 use super::{JUMPED, Shell};
 
-const PAGE: &str = include_str!("../../../../../docs/one-redis.md");
+const PAGE: &str = include_str!("../../../../../docs/servers.md");
 
 /// A server with the page's configuration, or one without persistence for strict clients.
 fn production(persistent: bool, max_ttl: &'static str) -> (Server, Shell) {
