@@ -131,3 +131,27 @@ pub(crate) fn parse_counter(reply: &Value) -> Result<Option<u64>, Fault> {
         .map(Some)
         .ok_or_else(|| Fault::new(FaultKind::BadCounter))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_counter_beyond_the_largest_token_is_a_fault() {
+        let parse = |number: u64| parse_counter(&Value::BulkString(number.to_string().into()));
+        let largest = Fence::LARGEST.number();
+        assert_eq!(parse(largest).ok(), Some(Some(largest)));
+        assert!(parse(largest + 1).is_err());
+    }
+
+    /// A counter that is restored there would never expire, and the floor would stay too low.
+    #[test]
+    fn bounded_storage_is_restored_in_the_floor() {
+        let keys = Keys::One(b"a"[..].into());
+        for (bounded, raised) in [(false, counter_of(b"a")), (true, floor_of(b"a"))] {
+            let cmd = restore(&keys, &[Fence::new(7)], "admission", bounded);
+            let first_key = cmd.args_iter().nth(3);
+            assert!(matches!(first_key, Some(redis::Arg::Simple(key)) if key == raised));
+        }
+    }
+}

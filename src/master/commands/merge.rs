@@ -128,7 +128,7 @@ pub(crate) fn wrap(script: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::master::{Keys, Listed, Primitive};
+    use crate::master::{Keys, Listed, Primitive, ask};
     use crate::quorum::Token;
 
     /// A waiting writer has the lock and the script of a reader, but its list has another key.
@@ -150,5 +150,20 @@ mod tests {
 
         assert_eq!(batch_sizes(false), [4]);
         assert_eq!(batch_sizes(true), [2, 1, 1]);
+    }
+
+    #[test]
+    fn only_calls_of_one_script_with_as_many_arguments_are_merged() {
+        for (one, other, is_merged) in [
+            ("EVAL script 1 a x", "EVAL script 1 b y", true),
+            ("EVAL script 1 a x", "EVAL script 1 b y z", false),
+            ("EVAL script 1 a x", "EVAL script 2 b y", false),
+            ("EVAL script 1 a x", "EVAL another 1 b y", false),
+            ("SET a token NX", "SET a token NX", false),
+        ] {
+            let command = |text: &str| ask(&Vec::from_iter(text.split(' ').map(str::as_bytes)));
+            let commands = merge([one, other].map(command).into_iter(), false);
+            assert_eq!(commands.count() == 1, is_merged, "{one}, {other}");
+        }
     }
 }

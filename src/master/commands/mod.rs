@@ -12,3 +12,5 @@ pub(crate) mod queue;
 pub(super) mod read_lock;
 pub(crate) mod scan;
 pub(super) mod scripts;
+#[cfg(test)]
+mod tests;

@@ -67,3 +67,28 @@ impl Page {
         Ok(page)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Notes are deleted after a repair, which must spare the records that look like them.
+    #[test]
+    fn a_page_has_only_the_counters_and_notes_of_its_prefix() {
+        let keys = [
+            counter_of(b"app:a"),
+            counter_of(b"other:a"),
+            note_of(b"app:a"),
+            note_of(b"other:a"),
+            note_of(&[b"app:", REPAIR_KEY.as_bytes()].concat()),
+        ];
+        let keys = Value::Array(keys.map(Value::BulkString).into());
+        let reply = Value::Array(vec![Value::BulkString("0".into()), keys]);
+
+        let page = Page::parse(&reply, b"app:").unwrap();
+        assert_eq!(page.locks, [Key::from(&b"app:a"[..])]);
+        assert_eq!(page.notes, [note_of(b"app:a")]);
+        assert!(!page.has_floors);
+        assert_eq!(Page::parse(&reply, b"").unwrap().locks.len(), 2);
+    }
+}
