@@ -4,6 +4,9 @@
 //! numbers of masters, forbidden or invalid markers, stale replies and exact times.
 
 mod answers;
+mod editor;
+#[cfg(feature = "client")]
+mod max_ttl;
 
 use super::super::Drift;
 use super::*;
@@ -300,6 +303,84 @@ fn an_unusable_marker_is_reported_and_its_ttl_is_not_contradicted() {
         fixture.admission.verdict(0, NOW),
         Verdict::Spoilt(InvalidMarker::Text)
     );
+}
+
+#[test]
+fn an_empty_master_waits_only_if_at_least_half_of_the_markers_have_another_max_ttl() {
+    let ours = member("now", ServerTime::ZERO);
+    let theirs = Marker {
+        longest_ttl: T / 2,
+        ..ours
+    };
+
+    for (agreeing, is_disputed) in [(1, true), (2, false)] {
+        let mut markers = vec![None, Some(theirs)];
+        markers.resize(2 + agreeing, Some(ours));
+        let mut fixture = Fixture::new(4, RestartPolicy::Usual, markers);
+        assert_eq!(fixture.settle(NOW).is_empty(), is_disputed);
+
+        let conflict = Verdict::Spoilt(InvalidMarker::OtherTtl(T / 2));
+        assert_eq!(fixture.admission.verdict(0, NOW) == conflict, is_disputed);
+        assert_eq!(fixture.admission.verdict(2, NOW), Verdict::Counts);
+    }
+}
+
+#[test]
+fn a_marker_of_an_earlier_process_that_was_never_admitted_counts_as_missing() {
+    for state in [MarkerState::Seen, MarkerState::Fresh] {
+        let left = Marker {
+            state,
+            ..member("before", ServerTime::LONG_AGO)
+        };
+        let markers = vec![Some(left), Some(member("now", ServerTime::ZERO))];
+        let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
+
+        let look = fixture.admission.poll(0, NOW).unwrap();
+        fixture.answer(0, &look, NOW);
+        assert_eq!(fixture.admission.view(0).known, Known::Missing);
+        assert_eq!(fixture.settle(NOW), [(0, Write::Quarantine)]);
+    }
+}
+
+#[test]
+fn a_claim_is_committed_only_once_no_other_master_would_be_quarantined_for_it() {
+    let marker = |state| {
+        Some(Marker {
+            state,
+            ..member("now", ServerTime::LONG_AGO)
+        })
+    };
+    let (fresh, seen) = (marker(MarkerState::Fresh), marker(MarkerState::Seen));
+
+    for (masters, markers, commits) in [
+        (3, vec![fresh], false),
+        (3, vec![fresh, fresh], true),
+        // These two wait for a claim, and for the admission of a master that is old enough.
+        (3, vec![fresh, fresh, None], false),
+        (5, vec![fresh, fresh, seen], false),
+    ] {
+        let mut fixture = Fixture::new(masters, RestartPolicy::Usual, markers.clone());
+        for master in 0..markers.len() {
+            let look = fixture.admission.poll(master, NOW).unwrap();
+            fixture.answer(master, &look, NOW);
+        }
+
+        let next = fixture.admission.poll(0, NOW).map(|order| order.write);
+        assert_eq!(next, commits.then_some(Write::Commit), "{markers:?}");
+    }
+}
+
+#[test]
+fn the_earliest_quarantines_decide_when_a_quorum_votes() {
+    let since = |seconds| facts("now").time.minus(Duration::from_secs(seconds));
+    let markers = [20, 1, 40].map(|seconds| Some(member("now", since(seconds))));
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers.into());
+    fixture.settle(NOW);
+
+    let end = |master| fixture.admission.view(master).due();
+    assert_eq!(fixture.admission.next_due(NOW), end(2));
+    assert_eq!(fixture.admission.votes_from(NOW), end(0));
+    assert_eq!(fixture.admission.votes_from(end(0).unwrap()), None);
 }
 
 #[test]

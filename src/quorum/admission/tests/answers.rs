@@ -20,6 +20,27 @@ fn an_answer_that_was_asked_for_before_a_connect_is_no_second_reading() {
     assert_eq!(fixture.admission.poll(1, NOW).unwrap().write, Write::Claim);
 }
 
+/// Another client may have admitted the others since they were read, and been granted a lock.
+#[test]
+fn after_a_connect_nothing_is_decided_until_every_master_is_read_again() {
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 3]);
+    let read = |fixture: &mut Fixture, master| {
+        let order = fixture.admission.poll(master, NOW).unwrap();
+        assert_eq!(order.write, Write::Look, "master {master}");
+        fixture.answer(master, &order, NOW);
+    };
+
+    for master in [0, 1] {
+        read(&mut fixture, master);
+    }
+    assert_eq!(fixture.admission.poll(0, NOW), None, "master 2 is unread");
+
+    fixture.admission.handle_connected(2);
+    for master in [2, 0, 1] {
+        read(&mut fixture, master);
+    }
+}
+
 #[test]
 fn new_process_on_an_open_connection_counts_as_a_reconnect() {
     let markers = vec![Some(member("now", ServerTime::ZERO)); 3];

@@ -1,6 +1,7 @@
-//! The cases of [`Judgement::waive`]. The time is 20 s, and admission's quarantine ends at 80 s.
+//! The cases of a [`Judgement`]. The time is 20 s, and admission's quarantine ends at 80 s.
 
 use super::*;
+use crate::quorum::Drift;
 
 fn at(seconds: u64) -> Moment {
     Moment::ZERO.plus(Duration::from_secs(seconds))
@@ -41,6 +42,8 @@ fn only_the_part_of_a_quarantine_that_an_erasure_caused_is_waived() {
     // This client's earlier judgement.
     let cleared = Some(judgement("b", 0, 5, false));
     let waiting = Some(judgement("b", 1, 65, true));
+    let served = Some(judgement("b", 1, 5, true));
+    let shortened = Some(judgement("b", 1, 65, false));
     let waived = Some(judgement("b", 20, 5, false));
     let predecessor = Some(judgement("a", 0, 5, false));
     let counted = cleared.map(|it| Judgement { erasures: 1, ..it });
@@ -72,6 +75,8 @@ fn only_the_part_of_a_quarantine_that_an_erasure_caused_is_waived() {
         ("a new marker without an erasure",   current,  cleared,       nothing,    (80, true, false)),
         ("or after an old one",               erased,   counted,       nothing,    (60, false, false)),
         ("a flush during a restart's wait",   erased,   waiting,       record(20), (65, true, true)),
+        ("a flush after that wait",           erased,   served,        flush,      (5, false, true)),
+        ("or during another flush's wait",    erased,   shortened,     flush,      (60, false, false)),
         ("that wait without a flush",         current,  Some(current), nothing,    (80, true, false)),
         ("a restart, then a flush",           erased,   predecessor,   flush,      (80, true, false)),
         ("whatever another client recorded",  erased,   predecessor,   record(20), (80, true, false)),
@@ -90,5 +95,55 @@ fn only_the_part_of_a_quarantine_that_an_erasure_caused_is_waived() {
             (expected, is_news),
             "{case}"
         );
+    }
+}
+
+#[test]
+fn without_admission_a_server_waits_unless_it_is_new_or_was_judged_before() {
+    use RestartPolicy::{Strict, Usual};
+
+    let cleared = judgement("b", 0, 5, false);
+    let predecessor = judgement("a", 0, 5, false);
+    let readmitted = judgement("b", 7, 5, false).marker;
+    let quarantined = at(80).plus(Drift::default().of(Duration::from_secs(60)));
+
+    #[rustfmt::skip]
+    let cases = [
+        ("a new server",             Usual,  None,               None,              false, at(20)),
+        ("one that lost nothing",    Usual,  cleared.marker,     None,              false, at(20)),
+        ("strict mode",              Strict, None,               None,              false, quarantined),
+        ("an inherited marker",      Usual,  predecessor.marker, None,              false, quarantined),
+        ("a marker after a loss",    Usual,  readmitted,         None,              false, quarantined),
+        ("nothing has changed",      Usual,  cleared.marker,     Some(cleared),     false, at(5)),
+        ("the marker is gone",       Usual,  None,               Some(cleared),     false, quarantined),
+        ("which may be ignored",     Usual,  None,               Some(cleared),     true,  at(5)),
+        ("but not another process",  Usual,  None,               Some(predecessor), true,  quarantined),
+    ];
+    for (case, policy, stored, earlier, ignores_marker, from) in cases {
+        let config = AdmissionConfig {
+            masters: 1,
+            longest_ttl: Duration::from_secs(60),
+            drift: Drift::default(),
+            policy,
+        };
+        let process = cleared.process;
+        let judged =
+            Judgement::without_admission(process, stored, earlier, ignores_marker, &config, at(20));
+        assert_eq!(judged.from, from, "{case}");
+    }
+}
+
+#[test]
+fn a_server_is_not_taken_for_new_after_a_restart() {
+    let running = judgement("b", 0, 0, false).process;
+    for (earlier, is_remembered) in [
+        (judgement("a", 0, 5, false), true),
+        (judgement("b", 1, 65, true), true),
+        (judgement("b", 1, 5, true), false),
+        (judgement("b", 1, 65, false), false),
+    ] {
+        let expected = earlier.marker.filter(|_| is_remembered);
+        let remembered = earlier.marker_to_remember(&running, at(20));
+        assert_eq!(remembered, expected, "{earlier:?}");
     }
 }
