@@ -46,6 +46,23 @@ fn member(run_id: &str, since: ServerTime) -> Marker {
     }
 }
 
+/// A marker of the running process that is older than the quarantine.
+fn old(state: MarkerState) -> Option<Marker> {
+    let marker = member("now", ServerTime::LONG_AGO);
+    Some(Marker { state, ..marker })
+}
+
+fn inherited() -> Option<Marker> {
+    Some(member("before", ServerTime::ZERO))
+}
+
+fn with_another_max_ttl() -> Option<Marker> {
+    Some(Marker {
+        longest_ttl: T / 2,
+        ..member("now", ServerTime::ZERO)
+    })
+}
+
 /// A client, and the masters that it can reach.
 struct Fixture {
     admission: Admission,
@@ -73,6 +90,17 @@ impl Fixture {
         self.admission.handle_answer(master, &reading);
     }
 
+    /// Answers the master's next request, which must be a read.
+    fn read(&mut self, master: usize) {
+        let order = self.admission.poll(master, NOW).unwrap();
+        assert_eq!(order.write, Write::Look, "master {master}");
+        self.answer(master, &order, NOW);
+    }
+
+    fn next_write(&mut self, master: usize) -> Option<Write> {
+        self.admission.poll(master, NOW).map(|order| order.write)
+    }
+
     /// Runs all pending operations and returns the writes by master.
     fn settle(&mut self, now: Moment) -> Vec<(usize, Write)> {
         let mut written = Vec::new();
@@ -82,6 +110,7 @@ impl Fixture {
             for master in 0..self.servers.len() {
                 while let Some(order) = self.admission.poll(master, now) {
                     if order.write != Write::Look {
+                        assert_eq!(order.run_id, Some(self.servers[master].0.run_id));
                         written.push((master, order.write));
                     }
                     self.answer(master, &order, now);
@@ -307,21 +336,35 @@ fn an_unusable_marker_is_reported_and_its_ttl_is_not_contradicted() {
 
 #[test]
 fn an_empty_master_waits_only_if_at_least_half_of_the_markers_have_another_max_ttl() {
-    let ours = member("now", ServerTime::ZERO);
-    let theirs = Marker {
-        longest_ttl: T / 2,
-        ..ours
-    };
-
-    for (agreeing, is_disputed) in [(1, true), (2, false)] {
-        let mut markers = vec![None, Some(theirs)];
-        markers.resize(2 + agreeing, Some(ours));
-        let mut fixture = Fixture::new(4, RestartPolicy::Usual, markers);
-        assert_eq!(fixture.settle(NOW).is_empty(), is_disputed);
+    let (theirs, ours) = (with_another_max_ttl(), old(MarkerState::Member));
+    for (markers, is_disputed) in [
+        (vec![None, theirs, ours], true),
+        (vec![None, theirs, ours, ours], false),
+        (vec![None, theirs, ours, inherited()], false),
+    ] {
+        let mut fixture = Fixture::new(4, RestartPolicy::Usual, markers.clone());
+        (0..markers.len()).for_each(|master| fixture.read(master));
+        assert_eq!(fixture.next_write(0).is_none(), is_disputed);
 
         let conflict = Verdict::Spoilt(InvalidMarker::OtherTtl(T / 2));
         assert_eq!(fixture.admission.verdict(0, NOW) == conflict, is_disputed);
         assert_eq!(fixture.admission.verdict(2, NOW), Verdict::Counts);
+        assert_eq!(fixture.votes(NOW), [0; 0]);
+    }
+}
+
+#[test]
+fn what_an_empty_master_gets_depends_on_the_others() {
+    for (markers, expected) in [
+        (vec![None, None, None], Some(Write::Claim)),
+        (vec![None, None, inherited()], Some(Write::Quarantine)),
+        (vec![None, None], Some(Write::Seen)),
+        // Alone with it, a client cannot know whether its maximum TTL is right.
+        (vec![None], None),
+    ] {
+        let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers.clone());
+        (0..markers.len()).for_each(|master| fixture.read(master));
+        assert_eq!(fixture.next_write(0), expected, "{markers:?}");
     }
 }
 
@@ -335,8 +378,7 @@ fn a_marker_of_an_earlier_process_that_was_never_admitted_counts_as_missing() {
         let markers = vec![Some(left), Some(member("now", ServerTime::ZERO))];
         let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
 
-        let look = fixture.admission.poll(0, NOW).unwrap();
-        fixture.answer(0, &look, NOW);
+        fixture.read(0);
         assert_eq!(fixture.admission.view(0).known, Known::Missing);
         assert_eq!(fixture.settle(NOW), [(0, Write::Quarantine)]);
     }
@@ -344,30 +386,36 @@ fn a_marker_of_an_earlier_process_that_was_never_admitted_counts_as_missing() {
 
 #[test]
 fn a_claim_is_committed_only_once_no_other_master_would_be_quarantined_for_it() {
-    let marker = |state| {
-        Some(Marker {
-            state,
-            ..member("now", ServerTime::LONG_AGO)
-        })
-    };
-    let (fresh, seen) = (marker(MarkerState::Fresh), marker(MarkerState::Seen));
+    let (fresh, seen) = (old(MarkerState::Fresh), old(MarkerState::Seen));
+    let just_seen = seen.map(|marker| Marker {
+        since: facts("now").time,
+        ..marker
+    });
 
     for (masters, markers, commits) in [
-        (3, vec![fresh], false),
         (3, vec![fresh, fresh], true),
-        // These two wait for a claim, and for the admission of a master that is old enough.
+        // No quorum is ready.
+        (3, vec![fresh], false),
+        (3, vec![fresh, just_seen], false),
+        (3, vec![fresh, inherited()], false),
+        (3, vec![fresh, with_another_max_ttl()], false),
+        // These wait for a claim, and for the admission of a master that is old enough.
         (3, vec![fresh, fresh, None], false),
+        (3, vec![fresh, fresh, just_seen], false),
         (5, vec![fresh, fresh, seen], false),
     ] {
         let mut fixture = Fixture::new(masters, RestartPolicy::Usual, markers.clone());
-        for master in 0..markers.len() {
-            let look = fixture.admission.poll(master, NOW).unwrap();
-            fixture.answer(master, &look, NOW);
-        }
-
-        let next = fixture.admission.poll(0, NOW).map(|order| order.write);
-        assert_eq!(next, commits.then_some(Write::Commit), "{markers:?}");
+        (0..markers.len()).for_each(|master| fixture.read(master));
+        let expected = commits.then_some(Write::Commit);
+        assert_eq!(fixture.next_write(0), expected, "{markers:?}");
     }
+
+    // A master whose marker is forbidden is ready at once, and one that is unread is not.
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![fresh, None]);
+    fixture.read(0);
+    assert_eq!(fixture.next_write(0), None);
+    fixture.admission.handle_unreadable(1);
+    assert_eq!(fixture.next_write(0), Some(Write::Commit));
 }
 
 #[test]
@@ -380,6 +428,7 @@ fn the_earliest_quarantines_decide_when_a_quorum_votes() {
     let end = |master| fixture.admission.view(master).due();
     assert_eq!(fixture.admission.next_due(NOW), end(2));
     assert_eq!(fixture.admission.votes_from(NOW), end(0));
+    assert_eq!(fixture.admission.votes_from(end(2).unwrap()), end(0));
     assert_eq!(fixture.admission.votes_from(end(0).unwrap()), None);
 }
 

@@ -23,21 +23,21 @@ fn an_answer_that_was_asked_for_before_a_connect_is_no_second_reading() {
 /// Another client may have admitted the others since they were read, and been granted a lock.
 #[test]
 fn after_a_connect_nothing_is_decided_until_every_master_is_read_again() {
-    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 3]);
-    let read = |fixture: &mut Fixture, master| {
-        let order = fixture.admission.poll(master, NOW).unwrap();
-        assert_eq!(order.write, Write::Look, "master {master}");
-        fixture.answer(master, &order, NOW);
-    };
+    let states = [MarkerState::Seen, MarkerState::Fresh, MarkerState::Member];
+    let others = [None, inherited(), with_another_max_ttl()];
+    for marker in states.map(old).into_iter().chain(others) {
+        let admitted = old(MarkerState::Member);
+        let markers = vec![None, marker, admitted, admitted];
+        let mut fixture = Fixture::new(5, RestartPolicy::Usual, markers);
+        (0..3).for_each(|master| fixture.read(master));
+        assert_eq!(fixture.next_write(0), None, "master 3 is unread");
 
-    for master in [0, 1] {
-        read(&mut fixture, master);
-    }
-    assert_eq!(fixture.admission.poll(0, NOW), None, "master 2 is unread");
-
-    fixture.admission.handle_connected(2);
-    for master in [2, 0, 1] {
-        read(&mut fixture, master);
+        fixture.admission.handle_connected(3);
+        for master in [3, 2, 0] {
+            fixture.read(master);
+        }
+        assert_eq!(fixture.next_write(0), None, "{marker:?} is stale");
+        assert!(fixture.next_write(1).is_some(), "{marker:?} stays stale");
     }
 }
 

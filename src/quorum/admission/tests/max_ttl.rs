@@ -58,6 +58,8 @@ fn a_marker_with_another_max_ttl_is_corrected_only_from_a_more_reliable_one() {
         unconfirmed: true,
         ..evidence
     };
+    let mut unadmitted = live(T);
+    unadmitted.seen.marker = old(MarkerState::Seen);
 
     #[rustfmt::skip]
     let cases = [
@@ -66,10 +68,26 @@ fn a_marker_with_another_max_ttl_is_corrected_only_from_a_more_reliable_one() {
         (stale(NEXT),             stale(T),             None),
         (live(NEXT),              live(T),              None),
         (stale(NEXT),             unconfirmed(live(T)), None),
+        (stale(NEXT),             unadmitted,           None),
         (stale(NEXT),             live(T * 3),          None),
     ];
     for (disputed, other, expected) in cases {
         let corrected = editor(None).overrule(&disputed, &[other]);
         assert_eq!(corrected, expected, "{disputed:?}, {other:?}");
+    }
+}
+
+#[test]
+fn a_max_ttl_is_confirmed_only_if_every_master_was_read_and_none_has_another() {
+    let ours = old(MarkerState::Member);
+    for (markers, read, is_unanimous) in [
+        (vec![ours, None, inherited()], 3, true),
+        (vec![ours, ours, ours], 2, false),
+        (vec![ours, ours], 2, false),
+        (vec![ours, ours, with_another_max_ttl()], 3, false),
+    ] {
+        let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
+        (0..read).for_each(|master| fixture.read(master));
+        assert_eq!(fixture.admission.is_unanimous(), is_unanimous);
     }
 }
