@@ -45,7 +45,8 @@ fn target_of(test: &str) -> Option<String> {
     let mut components = file.path.split(['/', '.']);
     let core_only = "-p quorumlock --no-default-features";
     match (components.next()?, components.next()?) {
-        ("src", _) => Some(format!("{core_only} --lib")),
+        ("src", "quorum") => Some(format!("{core_only} --lib")),
+        ("src", _) => Some("-p quorumlock --features testing --lib".to_owned()),
         ("tests", "redlock") => Some("-p quorumlock --features testing --test redlock".to_owned()),
         ("tests", name) => Some(format!("{core_only} --test {name}")),
         ("crates", "lab") => Some("--profile simulation -p quorumlock-lab --lib".to_owned()),

@@ -1,14 +1,21 @@
 //! Steps the client by hand, without sockets or a runtime.
 
+mod checks;
+mod deletes;
+mod holding;
 mod races;
+mod reconnects;
+mod slow_attempts;
 
 use super::*;
 use crate::answer::Answer;
 use crate::config::group::GroupConfig;
 use crate::engine::shared::{
-    AcquireRequest, AttemptResult, Core, Entry, LockState, QueueUpdate, Release, Settings,
+    AcquireRequest, AttemptResult, Core, Entry, Extended, LockState, QueueUpdate, Release, Report,
+    Settings,
 };
-use crate::master::{DeleteCommand, Fault, FaultKind, Group, Key, Keys};
+use crate::master::commands::parse;
+use crate::master::{DeleteCommand, Fault, FaultKind, Group, Key, Keys, Script};
 use crate::quorum::{
     AcquireOutcome, AdmissionConfig, Drift, ExtendOutcome, Fanout, Kind, MarkerEditor,
     ReleaseOutcome, RestartPolicy, Retry, Verdict,
@@ -95,6 +102,32 @@ impl Fixture {
         self.client.advance(self.now);
     }
 
+    /// Breaks the master's socket. Its replacement is still connecting.
+    fn reset(&mut self, master: usize) {
+        let lost = Status::Reconnecting(Fault::new(FaultKind::ConnectionLost));
+        self.client.link_mut(master).set_status(lost, self.now);
+        self.client.advance(self.now);
+    }
+
+    fn reconnect(&mut self, master: usize) {
+        self.reset(master);
+        self.connect(master);
+    }
+
+    fn change_voter(&mut self, master: usize, change: impl FnOnce(&mut Voter)) {
+        let links = self.client.links();
+        let mut voters = Vec::from_iter((0..links.len()).map(|index| links.voter(index).clone()));
+        change(&mut voters[master]);
+        self.client.handle_verdicts(voters, true);
+    }
+
+    /// The master comes back without its data, and is quarantined.
+    fn restart(&mut self, master: usize) {
+        self.reconnect(master);
+        let verdict = Verdict::QuarantinedUntil(self.now.plus(TTL));
+        self.change_voter(master, |voter| voter.verdict = verdict);
+    }
+
     fn request(&self, name: &str, deadline: Option<Moment>) -> AcquireRequest {
         let keys = Keys::One(Key::from(name.as_bytes()));
         AcquireRequest {
@@ -120,7 +153,11 @@ impl Fixture {
         name: &str,
         deadline: Option<Moment>,
     ) -> (Arc<Claim>, Receiver<AttemptResult>) {
-        let request = self.request(name, deadline);
+        self.attempt(self.request(name, deadline))
+    }
+
+    /// Starts an attempt. A fenced one finds all counters intact.
+    fn attempt(&mut self, request: AcquireRequest) -> (Arc<Claim>, Receiver<AttemptResult>) {
         let claim = Claim::of(&request, crate::sys::random::token());
         let (caller, result) = oneshot::channel();
         let acquire = Acquire {
@@ -129,7 +166,65 @@ impl Fixture {
             caller,
         };
         self.send(Request::Acquire(acquire));
+
+        if let Some(Event::Restore(acquire)) = self.client.poll_event() {
+            let counters = Counters {
+                intact: self.core.all_masters(),
+                may_repeat: false,
+                floor: None,
+            };
+            self.client.begin_attempt(acquire, Some(counters), self.now);
+        }
         (claim, result)
+    }
+
+    fn acquire_fenced(&mut self, name: &str) -> Receiver<AttemptResult> {
+        let request = AcquireRequest {
+            fenced: true,
+            ..self.request(name, None)
+        };
+        self.attempt(request).1
+    }
+
+    /// A lock that every master has granted, and that its caller has not received yet.
+    fn grant(&mut self, name: &str, ttl: Duration) -> Arc<LockState> {
+        let request = AcquireRequest {
+            lease: self.core.lease(ttl).unwrap(),
+            ..self.request(name, None)
+        };
+        let (_, mut result) = self.attempt(request);
+        for master in self.core.all_masters().iter() {
+            self.exchange(master, &Value::Okay);
+        }
+        result.try_recv().unwrap().unwrap().0
+    }
+
+    fn hold(&mut self, name: &str) -> Arc<LockState> {
+        let lock = self.grant(name, TTL);
+        lock.activate();
+        lock
+    }
+
+    fn extend(&mut self, lock: &Arc<LockState>, ttl: Duration) -> Receiver<Extended> {
+        let (caller, result) = oneshot::channel();
+        self.send(Request::Extend(Extend {
+            lock: Arc::clone(lock),
+            lease: self.core.lease(ttl).unwrap(),
+            caller: Some(caller),
+        }));
+        result
+    }
+
+    fn release(&mut self, lock: &Arc<LockState>) -> Receiver<Report> {
+        let (caller, report) = oneshot::channel();
+        let release = Release {
+            claim: Arc::clone(&lock.claim),
+            ttl: lock.end(),
+            patient: false,
+            caller,
+        };
+        self.send(Request::Release(release, Some(Arc::clone(lock))));
+        report
     }
 
     fn acquire(&mut self, name: &str) -> (Arc<Claim>, Receiver<AttemptResult>) {
@@ -144,6 +239,13 @@ impl Fixture {
     /// How many commands the next batch has.
     fn written(&mut self, master: usize) -> usize {
         self.batch(master).map_or(0, |batch| batch.pipeline.len())
+    }
+
+    /// Writes the next batch, and returns its [commands](describe).
+    fn commands(&mut self, master: usize) -> Vec<String> {
+        let batch = self.batch(master);
+        let commands = batch.iter().flat_map(|batch| batch.pipeline.cmd_iter());
+        commands.map(describe).collect()
     }
 
     fn reply(&mut self, master: usize, values: Vec<Value>) {
@@ -171,6 +273,39 @@ impl Fixture {
     }
 }
 
+/// A command without its token. A script has its name in place of `EVAL`, the text and the number of
+/// keys.
+fn describe(cmd: &redis::Cmd) -> String {
+    use Script::{AcquireFenced, AcquireFloored, Delete, Raise, Release, RollCall, Spread};
+
+    let mut words = Vec::from_iter(cmd.args_iter().filter_map(|arg| match arg {
+        redis::Arg::Simple(word) => Some(String::from_utf8_lossy(word).into_owned()),
+        _ => None,
+    }));
+    if words[0] == "EVAL" {
+        let fencing = [AcquireFenced, AcquireFloored, Raise, Spread];
+        let others = [Script::Extend, Delete, Release, RollCall];
+        let mut scripts = fencing.iter().chain(&others);
+        let script = scripts.find(|script| script.text() == words[1]);
+        let name = script.map_or("EVAL".to_owned(), |script| format!("{script:?}"));
+        words.splice(..3, [name]);
+    }
+
+    let token_length = crate::sys::random::token().as_str().len();
+    words.retain(|word| word.len() != token_length);
+    words.join(" ")
+}
+
+const NOTHING: [&str; 0] = [];
+
+fn error(text: &str) -> Value {
+    redis::parse_redis_value(format!("-{text}\r\n").as_bytes()).unwrap()
+}
+
+fn millis(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
 fn refusal(result: &mut Receiver<AttemptResult>) -> AcquireOutcome {
     result.try_recv().unwrap().err().unwrap().summary.outcome
 }
@@ -178,7 +313,7 @@ fn refusal(result: &mut Receiver<AttemptResult>) -> AcquireOutcome {
 #[test]
 fn a_cycle_is_decided_at_the_quorum_and_leaves_nothing() {
     let mut fixture = Fixture::new(3);
-    let (claim, mut result) = fixture.acquire("a");
+    let (_, mut result) = fixture.acquire("a");
     fixture.exchange(0, &Value::Okay);
     assert!(result.try_recv().is_err());
     fixture.exchange(1, &Value::Okay);
@@ -186,14 +321,7 @@ fn a_cycle_is_decided_at_the_quorum_and_leaves_nothing() {
     fixture.exchange(2, &Value::Okay);
     assert_eq!(lock.grants(), 3);
 
-    let (caller, mut report) = oneshot::channel();
-    let release = Release {
-        claim,
-        ttl: lock.end(),
-        patient: false,
-        caller,
-    };
-    fixture.send(Request::Release(release, Some(Arc::clone(&lock))));
+    let mut report = fixture.release(&lock);
     (0..2).for_each(|master| fixture.exchange(master, &Value::Int(1)));
     assert_eq!(report.try_recv().unwrap().0, ReleaseOutcome::WasOurs);
     fixture.exchange(2, &Value::Int(1));
@@ -249,13 +377,19 @@ fn a_burst_waits_for_capacity_but_not_beyond_its_deadline() {
     assert_eq!(fixture.written(0), 9);
 }
 
+#[test]
+fn fenced_attempts_give_back_their_share_of_the_capacity() {
+    let mut fixture = Fixture::new(1);
+    for _ in 0..=HIGH_WATER_MARK {
+        let _result = fixture.acquire_fenced("a");
+        fixture.exchange(0, &Value::Nil);
+    }
+}
+
 /// A client with one master and one lock, whose first extension is due.
 fn holding() -> (Fixture, Arc<LockState>) {
     let mut fixture = Fixture::new(1);
-    let (_, mut result) = fixture.acquire("held");
-    fixture.exchange(0, &Value::Okay);
-    let (lock, _) = result.try_recv().unwrap().unwrap();
-    lock.activate();
+    let lock = fixture.hold("held");
     fixture.now = fixture.now.plus(TTL / 3);
     (fixture, lock)
 }
@@ -290,28 +424,6 @@ fn renewals_of_queue_places_leave_room_for_extensions() {
     assert_eq!(extensions(&fixture), 1);
     let written = fixture.client.links()[0].backlog() - 1;
     assert_eq!(mailbox.take().len(), WATCHDOG_MARK - written);
-}
-
-/// Rule R15. A timer does not count the time that the host was suspended, so it still has its whole
-/// span to run afterwards.
-#[test]
-fn a_suspended_host_learns_of_its_loss_within_250_ms_of_resuming() {
-    let mut fixture = Fixture::new(1);
-    let (claim, mut result) = fixture.acquire("held");
-    fixture.exchange(0, &Value::Okay);
-    let (lock, _) = result.try_recv().unwrap().unwrap();
-    lock.activate();
-
-    // By then the watchdog's timer is the only one.
-    fixture.wait(TTL / 6);
-    let timer = fixture.now.until(fixture.client.poll_timeout(fixture.now));
-    assert!(timer <= Duration::from_millis(250), "{timer:?}");
-    assert!(!claim.is_ended());
-
-    let resumed = fixture.now.plus(TTL);
-    fixture.client.advance(resumed.plus(timer));
-    assert!(claim.is_ended(), "the loss was not announced");
-    assert_eq!(lock.loss(), Some(crate::quorum::Loss::Expired));
 }
 
 #[test]
@@ -430,44 +542,6 @@ fn a_slow_path_is_suspected_only_once() {
     }
 }
 
-#[test]
-fn r25_a_queued_set_is_not_sent_on_the_next_connection() {
-    let mut fixture = Fixture::new(1);
-    let _attempt = fixture.acquire("a");
-    let lost = Status::Reconnecting(Fault::new(FaultKind::ConnectionLost));
-    fixture.client.link_mut(0).set_status(lost, fixture.now);
-    fixture.client.handle_connected(0, fixture.now);
-    assert_eq!(
-        (fixture.written(0), fixture.client.links()[0].backlog()),
-        (0, 0)
-    );
-}
-
-#[test]
-fn ending_a_claim_withdraws_its_unwritten_set() {
-    let mut fixture = Fixture::new(1);
-    let (claim, _result) = fixture.acquire("a");
-    claim.end();
-    assert_eq!(
-        (fixture.written(0), fixture.client.links()[0].backlog()),
-        (0, 0)
-    );
-}
-
-#[test]
-fn a_delete_that_overtook_its_set_is_sent_again() {
-    for (deleted, repeats) in [(0, 1), (1, 0)] {
-        let mut fixture = Fixture::new(1);
-        let (claim, _result) = fixture.acquire("a");
-        assert_eq!(fixture.written(0), 1);
-        fixture.send(Request::RollBack(claim));
-        assert_eq!(fixture.written(0), 1);
-        fixture.reply(0, vec![Value::Okay]);
-        fixture.reply(0, vec![Value::Int(deleted)]);
-        assert_eq!(fixture.written(0), repeats);
-    }
-}
-
 /// A client of replicated masters, whose pipelines end with a write and a `WAIT`.
 fn connected_groups(masters: usize) -> Fixture {
     let config = GroupConfig {
@@ -480,49 +554,12 @@ fn connected_groups(masters: usize) -> Fixture {
     fixture
 }
 
-#[test]
-fn a_late_record_is_removed_in_the_batch_of_its_delete_however_long_that_waits() {
-    let mut fixture = Fixture::new(1);
-    let locks = Vec::from_iter((0..1_000).map(|number| {
-        let (_, mut granted) = fixture.acquire(&number.to_string());
-        fixture.exchange(0, &Value::Okay);
-        granted.try_recv().unwrap().unwrap().0
-    }));
-
-    // The last of these is the last delete that fits into the first batch.
-    let recorded = [0, 1, HIGH_WATER_MARK / 2 - 3];
-    for number in recorded {
-        let claim = &locks[number].claim;
-        claim.record.set("holder".into()).unwrap();
-        claim.is_record_late.store(true, Ordering::Relaxed);
-    }
-    for lock in locks {
-        let release = Release {
-            claim: Arc::clone(&lock.claim),
-            ttl: lock.end(),
-            patient: false,
-            caller: oneshot::channel().0,
-        };
-        fixture.send(Request::Release(release, Some(lock)));
-    }
-    fixture.wait(TIMEOUT);
-    fixture.client.advance(fixture.now);
-
-    let batches = std::iter::from_fn(|| fixture.client.poll_batch(0, fixture.now));
-    let records = batches.map(|batch| {
-        let sent = batch.pipeline.get_packed_pipeline();
-        let sent = String::from_utf8_lossy(&sent);
-        sent.matches("quorumlock:holder:").count()
-    });
-    assert_eq!(Vec::from_iter(records), [recorded.len(), 0]);
-}
-
 /// Locks and releases for two minutes. The first group confirms after each of `delays` in turn, in
 /// milliseconds, and all other replies come at once. Returns the erratic masters.
 fn erratic_groups(delays: &[u64]) -> Vec<usize> {
     let mut fixture = connected_groups(3);
     for delay in delays.iter().cycle().take(120) {
-        let (claim, mut granted) = fixture.acquire("a");
+        let (_, mut granted) = fixture.acquire("a");
         (0..3).for_each(|master| assert_eq!(fixture.written(master), 3));
         for (master, delay) in [(2, 0), (1, 0), (0, *delay)] {
             fixture.wait(Duration::from_millis(delay));
@@ -530,14 +567,7 @@ fn erratic_groups(delays: &[u64]) -> Vec<usize> {
         }
 
         let (lock, _) = granted.try_recv().unwrap().unwrap();
-        let (caller, _report) = oneshot::channel();
-        let release = Release {
-            claim,
-            ttl: lock.end(),
-            patient: false,
-            caller,
-        };
-        fixture.send(Request::Release(release, Some(lock)));
+        let _report = fixture.release(&lock);
         (0..3).for_each(|master| fixture.exchange(master, &Value::Int(1)));
         fixture.wait(Duration::from_secs(1));
     }
@@ -548,63 +578,6 @@ fn erratic_groups(delays: &[u64]) -> Vec<usize> {
 fn a_group_is_erratic_if_its_replicas_stall_but_not_if_they_are_distant() {
     assert!(erratic_groups(&[150, 170]).is_empty());
     assert_eq!(erratic_groups(&[150, 170, 600]), [0]);
-}
-
-/// Extends a lock on groups that are all in quarantine, and answers the extension, the write before
-/// WAIT and the WAIT with `replies`. If it must fail, `expected` is the first master's fault.
-fn check_extension(masters: usize, replies: &[Value; 3], expected: Option<FaultKind>) {
-    let mut fixture = connected_groups(masters);
-    let exchange = |fixture: &mut Fixture, replies: &[Value]| {
-        for master in 0..masters {
-            assert_eq!(fixture.written(master), replies.len());
-            fixture.reply(master, replies.to_vec());
-        }
-    };
-    let (_claim, mut granted) = fixture.acquire("a");
-    exchange(&mut fixture, &[Value::Okay, Value::Okay, Value::Int(1)]);
-    let (lock, _) = granted.try_recv().unwrap().unwrap();
-    let quarantined = Voter {
-        verdict: Verdict::QuarantinedUntil(Moment::MAX),
-        ..Voter::UNKNOWN
-    };
-    fixture
-        .client
-        .handle_verdicts(vec![quarantined; masters], true);
-    let ((caller, mut result), lease) = (oneshot::channel(), lock.lease());
-    let caller = Some(caller);
-    fixture.send(Request::Extend(Extend {
-        lock,
-        lease,
-        caller,
-    }));
-    exchange(&mut fixture, replies);
-    fixture.wait(TIMEOUT);
-    let fault = match result.try_recv().unwrap().unwrap() {
-        (ExtendOutcome::Extended { .. }, _) => None,
-        (_, answers) => match &answers[0] {
-            Answer::Failed(fault) => Some(fault.kind()),
-            other => unreachable!("{other:?}"),
-        },
-    };
-    assert_eq!(fault, expected, "{masters} masters, {replies:?}");
-}
-
-#[test]
-fn a_group_extends_only_with_a_confirmed_write_and_in_quarantine_only_alone() {
-    let (one, ok) = (|| Value::Int(1), || Value::Okay);
-    let refused = redis::parse_redis_value(b"-OOM no room\r\n").unwrap();
-    for (masters, replies, expected) in [
-        (1, [one(), ok(), one()], None),
-        (
-            1,
-            [one(), ok(), Value::Int(0)],
-            Some(FaultKind::Unconfirmed),
-        ),
-        (1, [one(), refused, one()], Some(FaultKind::Unconfirmed)),
-        (3, [one(), ok(), one()], Some(FaultKind::Quarantined)),
-    ] {
-        check_extension(masters, &replies, expected);
-    }
 }
 
 #[test]

@@ -6,5 +6,6 @@ mod cycles;
 mod holding;
 mod loss;
 mod silent;
+mod starved;
 mod ties;
 mod waiting;

@@ -1,35 +1,19 @@
 //! Replies and broken sockets that come at an awkward moment of a round.
 
 use super::*;
+use crate::master::commands::counters::floor_of;
 
 #[test]
 fn a_failed_raise_blames_no_master_whose_raise_is_unanswered() {
     let mut fixture = Fixture::new(5);
-    let request = AcquireRequest {
-        fenced: true,
-        ..fixture.request("a", None)
-    };
-    let (caller, mut result) = oneshot::channel();
-    let acquire = Acquire {
-        claim: Claim::of(&request, crate::sys::random::token()),
-        request,
-        caller,
-    };
-    let counters = Counters {
-        intact: (0..5).collect(),
-        may_repeat: false,
-        floor: None,
-    };
-    let now = fixture.now;
-    fixture.client.begin_attempt(acquire, Some(counters), now);
+    let mut result = fixture.acquire_fenced("a");
 
     // A bare quorum grants the lock, and two of its counters are behind.
     for (master, counter) in [(0, 7), (1, 1), (2, 1)] {
         fixture.exchange(master, &Value::Int(counter));
     }
     assert_eq!(fixture.written(2), 1);
-    let loading = redis::parse_redis_value(b"-LOADING try again later\r\n").unwrap();
-    fixture.exchange(1, &loading);
+    fixture.exchange(1, &error("LOADING try again later"));
 
     let answers = result.try_recv().unwrap().err().unwrap().answers;
     let blamed = (0..5).filter(|master| answers[*master].fault_kind().is_some());
@@ -68,10 +52,7 @@ fn a_reset_shows_no_outage_if_the_wait_ends_before_another_attempt_could() {
 #[test]
 fn a_contender_that_is_reported_after_the_round_does_not_stop_the_catch_up() {
     let mut fixture = Fixture::new(3);
-    let (_, mut result) = fixture.acquire("a");
-    (0..3).for_each(|master| fixture.exchange(master, &Value::Okay));
-    let (lock, _) = result.try_recv().unwrap().unwrap();
-    lock.activate();
+    let _lock = fixture.hold("a");
 
     // The first extension succeeds without master 2, which then reports another client's key.
     fixture.now = fixture.now.plus(TTL / 3);
@@ -84,4 +65,29 @@ fn a_contender_that_is_reported_after_the_round_does_not_stop_the_catch_up() {
     // That master is tried again after a second, long before the next regular extension.
     fixture.wait(Duration::from_millis(1_500));
     assert_eq!(fixture.written(2), 1);
+}
+
+/// Counters expire under bounded storage, so a token that is not in the floor could be issued again.
+#[test]
+fn counters_that_are_behind_are_raised_with_their_floors() {
+    let mut fixture = Fixture::new(3);
+    (0..3).for_each(|master| fixture.client.link_mut(master).floors = true);
+    let mut result = fixture.acquire_fenced("a");
+    let floor = String::from_utf8(floor_of(b"a")).unwrap();
+
+    assert_eq!(fixture.written(2), 1);
+    fixture.exchange(0, &Value::Int(7));
+    fixture.exchange(1, &Value::Int(1));
+    let raise = format!("Raise a quorumlock:fence:a {floor} 7");
+    assert_eq!(fixture.commands(1), [raise]);
+    fixture.reply(1, vec![Value::Int(1)]);
+    let (_lock, _) = result.try_recv().unwrap().unwrap();
+
+    // The third is raised in the background, and `close` waits for that.
+    fixture.reply(2, vec![Value::Int(1)]);
+    let spread = format!("Spread quorumlock:fence:a {floor} 7");
+    assert_eq!(fixture.commands(2), [spread]);
+    assert_eq!(fixture.client.pending_raises(), 1);
+    fixture.reply(2, vec![Value::Int(1)]);
+    assert_eq!(fixture.client.pending_raises(), 0);
 }
