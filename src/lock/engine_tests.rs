@@ -2,6 +2,7 @@
 
 mod merging;
 
+use super::run::run_under;
 use crate::{ErrorKind, Guard, Loss, Redlock, Released};
 use futures_util::future::join_all;
 use quorumlock_masters::{Fleet, Network, Server, eventually};
@@ -42,8 +43,16 @@ async fn a_panic_loses_every_lock_and_closes_the_handle() {
     let fleet = Fleet::start(3);
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
     let guard = redlock.lock("a").acquire().await.unwrap();
+    let mut waiters = std::pin::pin!(join_all([(); 2].map(|()| redlock.lock("a").acquire())));
+    assert!(futures_util::FutureExt::now_or_never(&mut waiters).is_none());
+
     redlock.core().spawn(|| panic!("on purpose"));
     assert_eq!(guard.lost().await, Loss::WatchdogDied);
+    let ended = tokio::time::timeout(secs(10), waiters).await.unwrap();
+    assert!(ended.into_iter().all(|it| it.unwrap_err().is_closed()));
+    let never_begun = || -> std::future::Ready<()> { panic!("work has begun without the lock") };
+    assert!(run_under(&guard, never_begun).await.unwrap_err().is_lost());
+
     let error = redlock.lock("b").try_acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
     drop(guard);

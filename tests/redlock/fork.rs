@@ -101,7 +101,7 @@ fn in_the_child(check: impl FnOnce()) -> ! {
 fn check_in_the_child(redlock: Redlock, guard: Guard) {
     assert!(!guard.is_held());
     assert_eq!(guard.remaining(), Duration::ZERO);
-    assert_eq!(guard.loss(), Some(Loss::Forked));
+    assert_eq!((guard.loss(), guard.grants()), (Some(Loss::Forked), 0));
     assert_eq!(poll_once(guard.lost()), Loss::Forked);
     let held = guard.held();
     assert!(!held.is_held());

@@ -155,7 +155,9 @@ pub(crate) async fn distinguishes_error_kinds(backend: &Backend) {
     let empty = client.lock("").try_acquire().await.unwrap_err();
     let short = client.lock("odd").ttl(ms(1)).try_acquire().await;
     let ours = client.lock("quorumlock:x").acquire().await.unwrap_err();
-    for error in [empty, short.unwrap_err(), ours] {
+    let demanding = client.lock("odd").ttl(ms(1_000)).min_validity(ms(2_000));
+    let demanding = demanding.try_acquire().await.unwrap_err();
+    for error in [empty, short.unwrap_err(), ours, demanding] {
         assert!(
             error.is_bad_input() && error.masters().is_empty(),
             "{error}"

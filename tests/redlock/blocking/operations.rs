@@ -45,6 +45,20 @@ fn a_lock_is_acquired_extended_looked_at_and_released() {
 }
 
 #[test]
+fn the_limits_of_a_request_apply() {
+    let fleet = Fleet::start(1);
+    let redlock = connect_blocking(&fleet);
+    let lock = |name| redlock.lock(name).ttl(TTL);
+    let refused = lock("a").min_validity(TTL).try_acquire().unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::BadInput, "{refused}");
+
+    let unwatched = lock("a").without_watchdog().acquire().unwrap();
+    let bounded = lock("b").max_hold(ms(1)).acquire().unwrap();
+    assert_eq!(unwatched.held().lost_within(SOON), Some(Loss::Expired));
+    assert_eq!(bounded.held().lost_within(SOON), Some(Loss::HeldTooLong));
+}
+
+#[test]
 fn sets_fences_and_owners_are_there_too() {
     let fleet = Fleet::start(3);
     let redlock = connect_blocking(&fleet);

@@ -107,3 +107,56 @@ async fn an_unanswered_release_fails_at_the_timeout() {
     let error = takes(TIMEOUT, guard.release()).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_view_reports_an_extension_a_loss_and_a_release_at_once() {
+    let masters = paused().await;
+    let guard = masters.lock("a").ttl(TTL).acquire().await.unwrap();
+    let held = guard.held();
+    takes(PERIOD, held.changed()).await;
+
+    steal_in_memory(&masters, 2, "a");
+    takes(PERIOD, held.changed()).await;
+    assert!(held.loss().is_some());
+
+    let guard = masters.lock("b").ttl(TTL).acquire().await.unwrap();
+    let held = guard.held();
+    let watcher = tokio::spawn(async move { tokio::join!(held.changed(), held.ended()).1 });
+    sleep(ROUNDING).await;
+    drop(guard);
+    assert_eq!(takes(Duration::ZERO, watcher).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manual_extension_cannot_prolong_a_lock_beyond_its_maximum_hold() {
+    let masters = paused().await;
+    let lock = masters.lock("a").ttl(TTL).max_hold(PERIOD / 2);
+    let guard = lock.acquire().await.unwrap();
+    sleep(PERIOD).await;
+
+    let refused = guard.extend(TTL).await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::BadInput, "{refused}");
+    let loss = takes(LOST_AFTER - PERIOD, guard.lost()).await;
+    assert_eq!(loss, Loss::HeldTooLong);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_is_marked_as_released_is_neither_extended_nor_deleted() {
+    let masters = paused().await;
+    let owner = masters.owner();
+    let outer = owner.lock("a").ttl(TTL).acquire().await.unwrap();
+    let inner = owner.lock("a").acquire().await.unwrap();
+
+    inner.mark_released();
+    inner.mark_released();
+    drop(inner.into_parts());
+    assert!(outer.is_held(), "a nested guard has ended the owner's lock");
+
+    outer.mark_released();
+    assert!(!outer.held().is_held());
+    drop(outer);
+    sleep(TTL - ROUNDING).await;
+    assert!(stored(&masters, 0, "a").is_some());
+    sleep(2 * ROUNDING).await;
+    assert_eq!(stored(&masters, 0, "a"), None);
+}

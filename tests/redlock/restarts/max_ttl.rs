@@ -157,6 +157,13 @@ async fn ttl_can_be_checked_before_the_maximum_is_recorded() {
     changing.check_ttl(long).unwrap_err();
     let raised = builder.max_ttl(long);
     raised.check_ttl(long).unwrap();
+    let lowering = raised.clone().next_max_ttl(long / 2);
+    lowering.check_ttl(long).unwrap_err();
+
+    // A larger drift leaves a short TTL no validity.
+    raised.check_ttl(ms(4)).unwrap();
+    let drifting = raised.clone().drift_ppm(500_000);
+    drifting.check_ttl(ms(4)).unwrap_err();
 
     // After a connection, the error's advice is the way to the same result.
     let connected = changing.connect().await.unwrap();
