@@ -154,6 +154,10 @@ fn the_lock_of_a_prepared_transaction_is_shown_by_its_name_too() {
     assert_eq!(named["verdict"], "held", "{json}");
     assert_eq!(named["sessions"], list(url, "")[0]["sessions"]);
 
+    let refused = output(on(url), run("job --no-wait", &["true"]));
+    let reason = "a prepared transaction holds it";
+    assert!(refused.expect(75).err.contains(reason), "{refused:?}");
+
     server.sql("ROLLBACK PREPARED 'left'").unwrap();
     assert_eq!(text(url, "job"), "job: free\n");
 }
