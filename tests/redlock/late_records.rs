@@ -85,6 +85,21 @@ async fn a_delete_that_waits_for_its_master_removes_the_record_too() {
     assert!(!has_record(&masters, "a"));
 }
 
+/// The adopted lock may be a leader's, and a new record would lack its term.
+#[tokio::test(start_paused = true)]
+async fn an_adopted_lock_gets_a_record_unless_it_is_fenced() {
+    for is_fenced in [false, true] {
+        let masters = paused().await;
+        let lock = masters.lock("a").ttl(secs(3));
+        let lock = if is_fenced { lock.fenced() } else { lock };
+        let parts = lock.acquire().await.unwrap().into_parts();
+
+        let _adopted = masters.adopt(parts).await.unwrap();
+        sleep(secs(100)).await;
+        assert_eq!(has_record(&masters, "a"), !is_fenced);
+    }
+}
+
 #[tokio::test]
 async fn a_fenced_holder_is_not_taken_for_a_leader() {
     let fleet = Fleet::start(3);

@@ -594,3 +594,22 @@ fn silent_replicas_are_named_while_the_marker_is_read_again() {
         .unwrap_err();
     assert_eq!(fault.kind(), FaultKind::Unconfirmed);
 }
+
+/// A merged request must be a single command, so merging these would drop one of each pair.
+#[test]
+fn a_request_of_several_commands_is_not_merged_with_its_neighbours() {
+    let send_pair = |fixture: &mut Fixture| {
+        let pair = Command::Many(vec![redis::cmd("TIME"), redis::cmd("PING")]);
+        let link = fixture.client.link_mut(0);
+        link.send(pair, Replay::Never, ReplyTo::Nobody, None);
+    };
+
+    let mut fixture = Fixture::new(1);
+    send_pair(&mut fixture);
+    let _attempts = ["a", "b", "c", "d"].map(|name| fixture.acquire_fenced(name));
+    send_pair(&mut fixture);
+
+    let commands = fixture.commands(0);
+    assert_eq!(commands.len(), 5, "{commands:?}");
+    assert_eq!([&commands[..2], &commands[3..]], [["TIME", "PING"]; 2]);
+}

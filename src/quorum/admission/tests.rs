@@ -416,6 +416,13 @@ fn a_claim_is_committed_only_once_no_other_master_would_be_quarantined_for_it() 
     assert_eq!(fixture.next_write(0), None);
     fixture.admission.handle_unreadable(1);
     assert_eq!(fixture.next_write(0), Some(Write::Commit));
+
+    // Nor does the commit wait until that master is claimed, which it never is.
+    let mut fixture = Fixture::new(4, RestartPolicy::Usual, vec![fresh; 4]);
+    fixture.admission.handle_unreadable(3);
+    (0..3).for_each(|master| fixture.read(master));
+    assert!(fixture.admission.is_new());
+    assert_eq!(fixture.next_write(0), Some(Write::Commit));
 }
 
 #[test]

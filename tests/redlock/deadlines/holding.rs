@@ -4,6 +4,7 @@
 
 use crate::fixture::{ROUNDING, paused, steal_in_memory, stored, takes, within};
 use crate::support::ms;
+use futures_util::FutureExt;
 use quorumlock::{ErrorKind, InMemory, Lock, Loss, Redlock};
 use std::future::pending;
 use std::time::Duration;
@@ -159,4 +160,17 @@ async fn a_lock_that_is_marked_as_released_is_neither_extended_nor_deleted() {
     assert!(stored(&masters, 0, "a").is_some());
     sleep(2 * ROUNDING).await;
     assert_eq!(stored(&masters, 0, "a"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_that_its_caller_never_takes_leaves_no_holder_record() {
+    let masters = paused().await;
+    let mut attempt = Box::pin(masters.lock("a").label("backup").try_acquire());
+    assert!(attempt.as_mut().now_or_never().is_none());
+    sleep(TIMEOUT).await;
+    assert!(stored(&masters, 0, "quorumlock:holder:a").is_some());
+
+    drop(attempt);
+    sleep(TIMEOUT).await;
+    assert!(masters.keys().is_empty(), "{:?}", masters.keys());
 }

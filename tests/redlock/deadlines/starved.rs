@@ -45,6 +45,11 @@ async fn a_refusal_that_an_owner_caused_itself_becomes_a_nested_lock() {
         let mut second = pin!(owner.lock("a").try_acquire());
         assert!(first.as_mut().now_or_never().is_none());
         assert!(second.as_mut().now_or_never().is_none());
+
+        // The second is refused, and asks who has the lock.
+        sleep(ROUNDING).await;
+        assert!(second.as_mut().now_or_never().is_none());
+
         let outer = first.await.unwrap();
         sleep(ROUNDING).await;
 

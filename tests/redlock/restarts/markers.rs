@@ -196,3 +196,17 @@ async fn a_master_whose_marker_is_being_read_is_reported_as_such() {
         "{text}"
     );
 }
+
+#[tokio::test]
+async fn a_read_only_handle_admits_no_master() {
+    let fleet = Fleet::start(3);
+    let builder = settings(fleet.urls(), secs(60)).restarts(Restarts::ReadOnly);
+    let reader = builder.build().unwrap();
+    reader.status("a").await.unwrap();
+    reader.close(GENEROUS).await;
+    assert!(fleet.iter().all(|it| !it.exists("quorumlock:member")));
+
+    // So the first client that locks still chooses the maximum TTL.
+    let first = connect_all_with(settings(fleet.urls(), secs(5))).await;
+    drop(first.lock("a").try_acquire().await.unwrap());
+}

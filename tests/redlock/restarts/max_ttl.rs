@@ -6,7 +6,7 @@
 use super::{SHORT_MAX_TTL, marker, settings, until};
 use crate::fixture::{GENEROUS, connect_all_with, connect_with};
 use crate::support::{await_admission, eventually, ms, patient, released_user};
-use quorumlock::{Membership, Redlock};
+use quorumlock::{ErrorKind, Membership, Redlock};
 use quorumlock_masters::{Fleet, Network, Server};
 
 const NEXT: std::time::Duration = ms(1_500);
@@ -178,4 +178,27 @@ async fn ttl_can_be_checked_before_the_maximum_is_recorded() {
     connected.set_max_ttl(long).await.unwrap();
     let redlock = raised.connect().await.unwrap();
     drop(redlock.lock("a").ttl(long).try_acquire().await.unwrap());
+
+    // Other clients may soon have the shorter quarantine, which this lock would outlast.
+    let lowering = lowering.connect().await.unwrap();
+    let error = lowering.lock("b").ttl(long).acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::BadInput, "{error}");
+}
+
+/// The caller's own maximum TTL says nothing about the locks that the server has lost.
+#[test]
+fn a_relayed_reading_is_quarantined_for_the_maximum_ttl_that_the_server_records() {
+    let fleet = Fleet::start(1);
+    let info = fleet[0].command(&["INFO", "all"]).unwrap().text();
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
+    let seconds = now.as_secs().to_string();
+    let inherited = format!("member {} 0 600000", "0".repeat(40));
+    let replies = [&*info, &seconds, "0", &inherited, "", "", ""].map(Some);
+
+    for (own, longer) in [(1_000, 600_000), (900_000, 900_000)] {
+        let builder = Redlock::builder().max_ttl(ms(own));
+        let (clearance, _) = builder.clearance(replies, ms(0), true, None).unwrap();
+        assert!(clearance.fault().is_none(), "{:?}", clearance.fault());
+        assert!(clearance.quarantine().unwrap() > ms(longer - 100_000));
+    }
 }

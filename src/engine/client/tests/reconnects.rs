@@ -89,6 +89,19 @@ fn a_recreation_is_not_sent_on_the_next_connection() {
     assert_eq!(fixture.commands(2), ["Extend a 30000"]);
 }
 
+#[test]
+fn a_recreation_does_not_wait_for_a_connection() {
+    let mut fixture = Fixture::new(3);
+    let lock = fixture.hold("a");
+    let _result = fixture.extend(&lock, TTL);
+    fixture.exchange(2, &Value::Int(-1));
+    fixture.reset(2);
+    (0..2).for_each(|master| fixture.exchange(master, &Value::Int(1)));
+
+    fixture.connect(2);
+    assert_eq!(fixture.commands(2), ["Extend a 30000"]);
+}
+
 /// A request that itself makes the server close its socket would otherwise do that forever.
 #[test]
 fn an_extension_waits_for_the_next_connection_and_is_repeated_once() {
