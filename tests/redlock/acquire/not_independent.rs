@@ -203,3 +203,12 @@ async fn an_address_that_leads_nowhere_ends_the_wait_at_once() {
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     assert_eq!(faults(&error), [Some(FaultKind::WrongPlace); 3], "{error}");
 }
+
+#[test]
+fn two_groups_of_the_same_sentinels_are_two_masters() {
+    let fleet = Fleet::start(1);
+    let group = |name| format!("redis+sentinel://{}/{name}?replicas=2", fleet[0].address());
+    let build = |names: [&'static str; 2]| Redlock::builder().masters(names.map(group)).build();
+    build(["one", "other"]).unwrap();
+    build(["one", "one"]).unwrap_err();
+}

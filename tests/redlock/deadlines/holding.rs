@@ -137,7 +137,7 @@ async fn a_manual_extension_cannot_prolong_a_lock_beyond_its_maximum_hold() {
 
     let refused = guard.extend(TTL).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::BadInput, "{refused}");
-    let loss = takes(LOST_AFTER - PERIOD, guard.lost()).await;
+    let loss = takes(LOST_AFTER.saturating_sub(PERIOD), guard.lost()).await;
     assert_eq!(loss, Loss::HeldTooLong);
 }
 
@@ -156,7 +156,7 @@ async fn a_lock_that_is_marked_as_released_is_neither_extended_nor_deleted() {
     outer.mark_released();
     assert!(!outer.held().is_held());
     drop(outer);
-    sleep(TTL - ROUNDING).await;
+    sleep(TTL.saturating_sub(ROUNDING)).await;
     assert!(stored(&masters, 0, "a").is_some());
     sleep(2 * ROUNDING).await;
     assert_eq!(stored(&masters, 0, "a"), None);

@@ -157,7 +157,7 @@ fn a_release_by_token_starts_its_timeout_only_once_a_quorum_has_had_time_to_conn
             caller,
         };
         fixture.send(Request::Release(release, None));
-        fixture.wait(CONNECT_TIMEOUT - TIMEOUT / 2);
+        fixture.wait(CONNECT_TIMEOUT.saturating_sub(TIMEOUT / 2));
         assert!(report.is_empty());
 
         for master in (0..2).filter(|_| connects) {

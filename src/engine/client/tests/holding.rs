@@ -83,3 +83,19 @@ fn a_suspended_host_learns_of_its_loss_within_250_ms_of_resuming() {
     assert!(claim.is_ended(), "the loss was not announced");
     assert_eq!(lock.loss(), Some(Loss::Expired));
 }
+
+/// Counting again would start a lost counter at 1, as if it were intact.
+#[test]
+fn the_key_of_a_fenced_lock_is_recreated_without_its_counter() {
+    let mut fixture = Fixture::new(3);
+    let mut result = fixture.acquire_fenced("a");
+    (0..3).for_each(|master| assert_eq!(fixture.written(master), 1));
+    (0..3).for_each(|master| fixture.reply(master, vec![Value::Int(7)]));
+    let (lock, _) = result.try_recv().unwrap().unwrap();
+
+    let _extended = fixture.extend(&lock, TTL);
+    for (master, reply) in [(0, 1), (1, 1), (2, -1)] {
+        fixture.exchange(master, &Value::Int(reply));
+    }
+    assert_eq!(fixture.commands(2), ["SET a NX PX 30000"]);
+}

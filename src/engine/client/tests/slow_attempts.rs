@@ -90,13 +90,13 @@ fn a_master_that_has_restarted_since_its_grant_takes_no_part_in_the_second_round
 
 #[test]
 fn the_second_round_ends_when_the_caller_can_no_longer_use_the_lock() {
-    let validity = TTL - Drift::default().of(TTL);
+    let validity = TTL.saturating_sub(Drift::default().of(TTL));
     let two_seconds = millis(2_000);
 
     for (wait, min_validity, end) in [
         (None, Duration::ZERO, SLOW + LONG_TIMEOUT),
         (Some(two_seconds), Duration::ZERO, two_seconds),
-        (None, validity - two_seconds, two_seconds),
+        (None, validity.saturating_sub(two_seconds), two_seconds),
     ] {
         let mut fixture = patient(3);
         let request = AcquireRequest {
@@ -106,7 +106,7 @@ fn the_second_round_ends_when_the_caller_can_no_longer_use_the_lock() {
         let (_, mut result) = fixture.attempt(request);
         grant_after(&mut fixture, SLOW);
 
-        fixture.wait(end - SLOW - millis(1));
+        fixture.wait(end.saturating_sub(SLOW + millis(1)));
         assert!(result.is_empty(), "{wait:?}, {min_validity:?}");
         fixture.wait(millis(1));
         assert_eq!(refusal(&mut result), AcquireOutcome::TooSlow);

@@ -42,6 +42,15 @@ fn after_a_connect_nothing_is_decided_until_every_master_is_read_again() {
 }
 
 #[test]
+fn a_claim_that_cannot_be_committed_yet_is_read_again_too() {
+    let markers = vec![None, old(MarkerState::Fresh), None];
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
+    (0..2).for_each(|master| fixture.read(master));
+    fixture.admission.handle_connected(2);
+    assert_eq!(fixture.next_write(1), Some(Write::Look));
+}
+
+#[test]
 fn new_process_on_an_open_connection_counts_as_a_reconnect() {
     let markers = vec![Some(member("now", ServerTime::ZERO)); 3];
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
