@@ -394,6 +394,8 @@ fn a_claim_is_committed_only_once_no_other_master_would_be_quarantined_for_it() 
 
     for (masters, markers, commits) in [
         (3, vec![fresh, fresh], true),
+        // With one master away, nobody would claim the empty one.
+        (5, vec![fresh, fresh, fresh, None], true),
         // No quorum is ready.
         (3, vec![fresh], false),
         (3, vec![fresh, just_seen], false),

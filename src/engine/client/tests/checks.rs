@@ -256,6 +256,12 @@ fn masters_share_a_pipeline_only_if_it_has_the_same_commands() {
         assert_eq!(Arc::ptr_eq(&one, &other), is_shared, "difference {number}");
     }
 
+    // With the pipeline of a plain server, a group would not be asked to confirm its grant.
+    let mut fixture = connected_groups(2);
+    fixture.client.link_mut(0).group = Arc::default();
+    let _attempt = fixture.acquire("a");
+    assert_eq!([0, 1].map(|master| fixture.written(master)), [1, 3]);
+
     // These batches are equally long, and begin alike.
     let mut fixture = Fixture::new(3);
     let mut attempts = vec![fixture.acquire("a")];

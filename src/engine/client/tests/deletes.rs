@@ -220,3 +220,22 @@ fn a_late_record_is_removed_in_the_batch_of_its_delete_however_long_that_waits()
     });
     assert_eq!(Vec::from_iter(records), [recorded.len(), 0]);
 }
+
+/// Releases pass no gate, so their number can exceed every limit of the client.
+#[test]
+fn every_release_of_a_large_burst_is_reported() {
+    let mut fixture = Fixture::new(1);
+    // Deletes of different keys are not merged for a proxy, so each has its own reply.
+    fixture.client.link_mut(0).may_be_proxy = true;
+
+    let names = (0..=2 * HIGH_WATER_MARK).map(|number| number.to_string());
+    let locks = Vec::from_iter(names.map(|name| fixture.hold(&name)));
+    let reports = Vec::from_iter(locks.iter().map(|lock| fixture.release(lock)));
+
+    while let commands @ 1.. = fixture.written(0) {
+        fixture.reply(0, vec![Value::Int(1); commands]);
+    }
+    for mut report in reports {
+        assert_eq!(report.try_recv().unwrap().0, ReleaseOutcome::WasOurs);
+    }
+}
