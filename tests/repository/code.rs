@@ -124,8 +124,15 @@ fn the_commands_folders_import_only_lower_layers() {
 
         let depth = path.iter().filter(|name| **name != "mod").count();
         let code = file.code();
-        for root in ["crate::".to_owned(), "super::".repeat(depth)] {
-            let upward = names_after(&root, &code).filter(|name| !allowed.contains(&&**name));
+
+        // An inline module of tests is one level further from the crate's root.
+        let (product, tests) = code.split_once("\nmod tests {").unwrap_or((&code, ""));
+        for (root, code) in [
+            ("crate::".to_owned(), &*code),
+            ("super::".repeat(depth), product),
+            ("super::".repeat(depth + 1), tests),
+        ] {
+            let upward = names_after(&root, code).filter(|name| !allowed.contains(&&**name));
             faults.extend(upward.map(|name| format!("{}: uses {root}{name}", file.path)));
         }
     }

@@ -249,7 +249,7 @@ fn other_subcommands_do_not_wait_for_a_full_non_blocking_pipe() {
     while io::Write::write(&mut writer, b"x").is_ok() {}
 
     let mut command = on(&fleet);
-    command.args(words("acquire k")).stdout(writer);
+    command.args(words("acquire k --ttl 10s")).stdout(writer);
     Said::from(command.output().unwrap()).expect(1);
 }
 
