@@ -1,5 +1,6 @@
 //! `quorumlock release`: deletes a lock by its owner token, or by force.
 
+use quorumlock::__private::Removed;
 use quorumlock::quorum::{Certainty, slot_name};
 use quorumlock::{Answer as Reply, Error, MasterAnswer, Redlock, Released};
 use serde_json::{Map, Value, json};
@@ -55,12 +56,17 @@ async fn by_force(
     name: &[u8],
     slot: usize,
 ) -> Result<Answer, Failure> {
-    // The output may be the only copy of a deleted value.
-    render::wait_for_readers();
-
     let resource = slot_name(name, slot);
     let key = [settings.prefix().unwrap_or_default(), &resource].concat();
-    let answers = match redlock.force_release(&resource).await {
+    let result = redlock.force_release(&resource).await;
+
+    // The output may be the only copy of a deleted value.
+    let answers = result.as_deref().unwrap_or_else(Error::masters);
+    if answers.iter().any(|master| Removed::of(master).is_some()) {
+        render::wait_for_readers();
+    }
+
+    let answers = match result {
         Ok(answers) => answers,
         Err(error) => return Err(failed(settings, &key, error).await),
     };

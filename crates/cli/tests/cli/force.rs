@@ -242,15 +242,19 @@ fn json_is_written_whole_into_a_non_blocking_pipe() {
 }
 
 #[test]
-fn other_subcommands_do_not_wait_for_a_full_non_blocking_pipe() {
+fn only_a_deleted_value_waits_for_a_full_non_blocking_pipe() {
     let fleet = Fleet::start(1);
     let (_unread, mut writer) = io::pipe().unwrap();
     rustix::io::ioctl_fionbio(&writer, true).unwrap();
     while io::Write::write(&mut writer, b"x").is_ok() {}
 
-    let mut command = on(&fleet);
-    command.args(words("acquire k --ttl 10s")).stdout(writer);
-    Said::from(command.output().unwrap()).expect(1);
+    for line in ["acquire k --ttl 10s", "release absent --force --json"] {
+        let mut command = on(&fleet);
+        command
+            .args(words(line))
+            .stdout(writer.try_clone().unwrap());
+        Said::from(command.output().unwrap()).expect(1);
+    }
 }
 
 #[test]
