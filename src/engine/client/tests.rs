@@ -306,6 +306,15 @@ fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
+#[track_caller]
+fn assert_extended_or_unsure(outcome: ExtendOutcome, is_extended: bool) {
+    if is_extended {
+        assert!(matches!(outcome, ExtendOutcome::Extended { .. }));
+    } else {
+        assert_eq!(outcome, ExtendOutcome::Unsure);
+    }
+}
+
 fn refusal(result: &mut Receiver<AttemptResult>) -> AcquireOutcome {
     result.try_recv().unwrap().err().unwrap().summary.outcome
 }

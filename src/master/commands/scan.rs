@@ -72,6 +72,11 @@ impl Page {
 mod tests {
     use super::*;
 
+    fn last_page(keys: &[Vec<u8>]) -> Value {
+        let keys = Value::Array(keys.iter().cloned().map(Value::BulkString).collect());
+        Value::Array(vec![Value::BulkString("0".into()), keys])
+    }
+
     /// Notes are deleted after a repair, which must spare the records that look like them.
     #[test]
     fn a_page_has_only_the_counters_and_notes_of_its_prefix() {
@@ -81,14 +86,17 @@ mod tests {
             note_of(b"app:a"),
             note_of(b"other:a"),
             note_of(&[b"app:", REPAIR_KEY.as_bytes()].concat()),
+            REPAIR_KEY.into(),
         ];
-        let keys = Value::Array(keys.map(Value::BulkString).into());
-        let reply = Value::Array(vec![Value::BulkString("0".into()), keys]);
+        let reply = last_page(&keys);
 
         let page = Page::parse(&reply, b"app:").unwrap();
         assert_eq!(page.locks, [Key::from(&b"app:a"[..])]);
         assert_eq!(page.notes, [note_of(b"app:a")]);
         assert!(!page.has_floors);
         assert_eq!(Page::parse(&reply, b"").unwrap().locks.len(), 2);
+
+        let floors = last_page(&[format!("{FLOOR_PREFIX}7").into()]);
+        assert!(Page::parse(&floors, b"app:").unwrap().has_floors);
     }
 }

@@ -12,6 +12,7 @@ const HOUR_MS: i64 = 3_600_000;
 const HEADING: &str = "quorumlock:shared";
 const CHANNEL: &str = "quorumlock:free:";
 
+/// The queue has tests of its own. `Existing`, `MaySet` and `MayList` write nothing.
 const SCRIPTS: [Script; 21] = [
     Script::AcquireAll,
     Script::AcquireFenced,
@@ -182,6 +183,7 @@ fn each_script_replies_and_writes_as_specified() {
         let [before, calls, reply, after] = Vec::from_iter(line.split('|').map(str::trim))[..]
         else {
             script = SCRIPTS.iter().find(|it| line == format!("[{it:?}]"));
+            assert!(script.is_some(), "line {number} is no case and no heading");
             continue;
         };
 

@@ -187,7 +187,7 @@ async fn ttl_can_be_checked_before_the_maximum_is_recorded() {
 
 /// The caller's own maximum TTL says nothing about the locks that the server has lost.
 #[test]
-fn a_relayed_reading_is_quarantined_for_the_maximum_ttl_that_the_server_records() {
+fn a_relayed_reading_is_quarantined_for_the_longer_of_its_own_and_the_recorded_maximum_ttl() {
     let fleet = Fleet::start(1);
     let info = fleet[0].command(&["INFO", "all"]).unwrap().text();
     let now = std::time::UNIX_EPOCH.elapsed().unwrap();

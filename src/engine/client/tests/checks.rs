@@ -47,7 +47,8 @@ fn a_grant_counts_only_if_the_marker_is_unchanged_after_it() {
         assert_eq!(refused.map(|refusal| refusal.kind), expected);
         let was_discarded = expected == Some(ErrorKind::Unreachable);
         assert_eq!(is_rechecked(&mut fixture), was_discarded);
-        assert_eq!(fixture.commands(0) == ["Delete a"], was_discarded);
+        let rollback = Vec::from_iter(was_discarded.then_some("Delete a"));
+        assert_eq!(fixture.commands(0), rollback);
     }
 }
 
@@ -95,7 +96,7 @@ fn a_groups_extension_counts_only_with_its_marker_unless_it_is_the_only_master()
         }
 
         let (outcome, _) = result.try_recv().unwrap().unwrap();
-        assert_eq!(outcome != ExtendOutcome::Unsure, is_extended);
+        assert_extended_or_unsure(outcome, is_extended);
         assert_eq!(is_rechecked(&mut fixture), !is_extended);
     }
 }

@@ -29,7 +29,8 @@ fn a_failed_attempt_is_rolled_back_wherever_its_key_may_have_been_set() {
         }
 
         assert!(result.try_recv().unwrap().is_err());
-        assert_eq!(fixture.commands(0) == ["Delete a"], may_be_set, "{reply:?}");
+        let rollback = Vec::from_iter(may_be_set.then_some("Delete a"));
+        assert_eq!(fixture.commands(0), rollback, "{reply:?}");
     }
 }
 

@@ -124,7 +124,7 @@ fn an_extension_waits_for_the_next_connection_and_is_repeated_once() {
         }
 
         let (outcome, _) = result.try_recv().unwrap().unwrap();
-        assert_eq!(outcome != ExtendOutcome::Unsure, is_extended, "{resets}");
+        assert_extended_or_unsure(outcome, is_extended);
     }
 }
 
