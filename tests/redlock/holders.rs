@@ -254,7 +254,9 @@ async fn a_refused_login_ends_a_campaign() {
         );
         server.command(&words).unwrap();
     };
-    set_user("on >old ~* &* +@all");
+    set_user("on >old ~* +@all");
+    // Redis 6.0 allows all channels, and rejects rules for them.
+    drop(server.command(&["ACL", "SETUSER", "app", "&*"]));
 
     let leader = connect_all(fleet.urls()).await;
     let _leadership = leader.election("mailer").campaign("web-1").await.unwrap();
