@@ -58,15 +58,7 @@ async fn by_force(
 ) -> Result<Answer, Failure> {
     let resource = slot_name(name, slot);
     let key = [settings.prefix().unwrap_or_default(), &resource].concat();
-    let result = redlock.force_release(&resource).await;
-
-    // The output may be the only copy of a deleted value.
-    let answers = result.as_deref().unwrap_or_else(Error::masters);
-    if answers.iter().any(|master| Removed::of(master).is_some()) {
-        render::wait_for_readers();
-    }
-
-    let answers = match result {
+    let answers = match delete(redlock, &resource).await {
         Ok(answers) => answers,
         Err(error) => return Err(failed(settings, &key, error).await),
     };
@@ -135,6 +127,16 @@ async fn by_force(
         json: Some(json),
         ..Answer::only(status::exit(certainty))
     })
+}
+
+/// Deletes the key. The output may then be the only copy of its value, and so must not be cut off.
+async fn delete(redlock: &Redlock, resource: &[u8]) -> Result<Vec<MasterAnswer>, Error> {
+    let result = redlock.force_release(resource).await;
+    let answers = result.as_deref().unwrap_or_else(Error::masters);
+    if answers.iter().any(|master| Removed::of(master).is_some()) {
+        render::wait_for_readers();
+    }
+    result
 }
 
 /// A further line for a master that may still have the key.
