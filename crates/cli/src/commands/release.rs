@@ -1,6 +1,5 @@
 //! `quorumlock release`: deletes a lock by its owner token, or by force.
 
-use quorumlock::__private::Removed;
 use quorumlock::quorum::{Certainty, slot_name};
 use quorumlock::{Answer as Reply, Error, MasterAnswer, Redlock, Released};
 use serde_json::{Map, Value, json};
@@ -129,11 +128,10 @@ async fn by_force(
     })
 }
 
-/// Deletes the key. The output may then be the only copy of its value, and so must not be cut off.
+/// Deletes the key. The output may then be the only copy of some data, and so must not be cut off.
 async fn delete(redlock: &Redlock, resource: &[u8]) -> Result<Vec<MasterAnswer>, Error> {
     let result = redlock.force_release(resource).await;
-    let answers = result.as_deref().unwrap_or_else(Error::masters);
-    if answers.iter().any(|master| Removed::of(master).is_some()) {
+    if removed::has_data(result.as_deref().unwrap_or_else(Error::masters)) {
         render::wait_for_readers();
     }
     result

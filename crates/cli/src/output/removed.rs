@@ -26,6 +26,11 @@ fn may_be_data(removed: &Removed) -> bool {
     !is_lock && removed.holder.is_none()
 }
 
+/// Whether any master had a value that may have been data.
+pub(crate) fn has_data(answers: &[MasterAnswer]) -> bool {
+    answers.iter().filter_map(Removed::of).any(may_be_data)
+}
+
 /// Each of our locks that was deleted, starting with the one that the most masters had.
 pub(crate) fn locks(answers: &[MasterAnswer]) -> Vec<&Removed> {
     let deleted = answers.iter().filter(|master| is_deleted(master));
@@ -82,8 +87,7 @@ pub(crate) struct Undo {
 
 /// Returns `None` if no value may have been data.
 pub(crate) fn undo(key: &[u8], answers: &[MasterAnswer]) -> Option<Undo> {
-    let has_data = answers.iter().filter_map(Removed::of).any(may_be_data);
-    has_data.then(|| Undo {
+    has_data(answers).then(|| Undo {
         key: key.to_vec(),
         answers: answers.to_vec(),
     })

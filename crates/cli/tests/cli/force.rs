@@ -242,13 +242,19 @@ fn json_is_written_whole_into_a_non_blocking_pipe() {
 }
 
 #[test]
-fn only_a_deleted_value_waits_for_a_full_non_blocking_pipe() {
+fn only_deleted_data_waits_for_a_full_non_blocking_pipe() {
     let fleet = Fleet::start(1);
+    output(on(&fleet), words("acquire held --ttl 1m")).expect(0);
+
     let (_unread, mut writer) = io::pipe().unwrap();
     rustix::io::ioctl_fionbio(&writer, true).unwrap();
     while io::Write::write(&mut writer, b"x").is_ok() {}
 
-    for line in ["acquire k --ttl 10s", "release absent --force --json"] {
+    for line in [
+        "acquire k --ttl 10s",
+        "release absent --force --json",
+        "release held --force --json",
+    ] {
         let mut command = on(&fleet);
         command
             .args(words(line))
