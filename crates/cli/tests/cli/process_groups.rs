@@ -260,11 +260,12 @@ fn term_in_a_shared_group_reaches_new_workers_and_spares_the_cleanup() {
     let mut session = Session::start();
     // The workers' parents have no handler, which a new worker would inherit for a moment. They are
     // dash, because bash blocks TERM around a fork, and so can start one more worker after the signal.
+    // They wait for their workers, or the job could end before a busy host has delivered the signal.
     session.write(
         "job",
         r#"trap 'sh -c "sleep 0.1; echo cleaned"; exit' TERM
         read -a warden </proc/$PPID/stat
-        workers='for i in $(seq 300); do sleep 100 & [ $i = $1 ] && kill $2; done'
+        workers='for i in $(seq 300); do sleep 100 & [ $i = $1 ] && kill $2; done; wait'
         start() { exec dash -c "$workers" workers $1 ${warden[3]}; }
         start 0 & start 20 & wait"#,
     );
