@@ -37,7 +37,7 @@ fn commits() -> impl Iterator<Item = &'static str> {
 /// - 8 adds the scenario key `fence-reads`.
 /// - 9 to 11 add no stored record.
 /// - 12 also writes a holder record, with an empty label, for an unlabelled lock that is held long.
-/// - 13 adds no stored record.
+/// - 13 and 14 add no stored record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Release(pub(crate) usize);
 
