@@ -23,8 +23,9 @@
 //! ```
 //!
 //! # Guarantees
-//! Two sessions never hold one key at once, unless both locks are shared. But a failover drops every
-//! lock, and when a session is terminated, the next holder can start before the first is notified.
+//! Two sessions never hold one key at once, unless both locks are shared. But when a session is
+//! terminated, the next holder can start before the first is notified. A restart or failover drops
+//! every lock, so none is granted for 30 s afterwards.
 //! When the network fails silently, the server keeps the lock for a [TTL](Lock::ttl) and the holder is
 //! notified before that, unless [`Guard::loss_may_be_late`]. "Ways to get two holders", in the
 //! repository's `docs/guarantees.md`, lists every case.

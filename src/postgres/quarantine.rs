@@ -1,61 +1,210 @@
-//! The waiting period after a server restart.
+//! The waiting period after a server restart or a standby's promotion.
 //!
-//! A restart drops every lock, but a holder that is cut off keeps working until its TTL ends. So no
-//! lock is requested until the maximum TTL has passed, unless the cluster has only just been created.
+//! Both drop every lock, but a holder that is cut off keeps working until its TTL ends. So no lock is
+//! requested until the maximum TTL has passed, unless the cluster has only just been created.
 
 use crate::quorum::Moment;
 use crate::sys::lock;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The latest `((start time, maximum TTL), end of quarantine)`. It is remembered so that setting the
-/// server's clock back cannot postpone the end.
+/// A time on a server's wall clock, in milliseconds since 1970.
+pub(super) type Date = i64;
+
+/// What a primary reports of its past.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct History {
+    pub(super) now: Date,
+    /// When `initdb` ran.
+    pub(super) created: Date,
+    /// The latest start or, if the role can see that, crash recovery.
+    pub(super) started: Date,
+    pub(super) wal_writer: WalWriter,
+    pub(super) recovery: Recovery,
+}
+
+/// The process that starts when a recovery ends, and so dates a promotion.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum WalWriter {
+    /// The role lacks `pg_read_all_stats`.
+    Hidden,
+    /// Sessions become writable a moment before it starts.
+    NotStarted,
+    Started(Date),
+}
+
+/// What the server has replayed since its start. The default is nothing, or unknown.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Recovery {
+    /// It has asked a primary for a stream, which no crash recovery or restore does.
+    pub(super) has_streamed: bool,
+    /// By the clock of the server that made the commit.
+    pub(super) last_commit: Option<Date>,
+}
+
+impl History {
+    fn wait_after_start(&self, max_ttl: Duration) -> Duration {
+        match span(self.created, self.started) < max_ttl {
+            true => Duration::ZERO,
+            false => self.time_left(self.started, max_ttl),
+        }
+    }
+
+    fn wait_after_promotion(&self, max_ttl: Duration) -> Duration {
+        let writable_since = match self.wal_writer {
+            WalWriter::Started(date) => date,
+            WalWriter::Hidden | WalWriter::NotStarted => self.now,
+        };
+
+        // A standby that follows an archive has no stream, but replays commits that are newer than
+        // its start. A backup has none of those.
+        let last_commit = self.recovery.last_commit;
+        let is_live = |commit: Date| (self.started..=writable_since).contains(&commit);
+        if !self.recovery.has_streamed && !last_commit.is_some_and(is_live) {
+            return Duration::ZERO;
+        }
+
+        let promoted = match self.wal_writer {
+            // A date far in the future would stop every new handle until then.
+            WalWriter::Hidden => last_commit.filter(|commit| span(self.now, *commit) < max_ttl),
+            WalWriter::NotStarted | WalWriter::Started(_) => Some(writable_since),
+        };
+        promoted.map_or(Duration::ZERO, |date| self.time_left(date, max_ttl))
+    }
+
+    /// An `event` in the future, after the clock was set back, counts as one that has just happened.
+    fn time_left(&self, event: Date, max_ttl: Duration) -> Duration {
+        max_ttl.saturating_sub(span(event, self.now))
+    }
+}
+
+/// Zero if `until` is the earlier one.
+fn span(from: Date, until: Date) -> Duration {
+    Duration::from_millis(until.saturating_sub(from).try_into().unwrap_or(0))
+}
+
+/// The start, the last replayed commit and the maximum TTL, which together identify a quarantine.
+type Cause = (Date, Option<Date>, Duration);
+
+/// The latest quarantine and its end. It is remembered so that neither a clock that is set back, nor
+/// one that reaches the date of a commit hours later, can postpone that end.
 #[derive(Default)]
-pub(super) struct Quarantine(Mutex<Option<((i64, Duration), Moment)>>);
+pub(super) struct Quarantine(Mutex<Option<(Cause, Moment)>>);
 
 impl Quarantine {
-    /// Returns when the server that started at `started`, by its own clock, may grant locks.
-    ///
-    /// `age_at_start` is the time from `initdb` to that start.
-    pub(super) fn end(
-        &self,
-        started: i64,
-        max_ttl: Duration,
-        uptime: Duration,
-        age_at_start: Duration,
-        now: Moment,
-    ) -> Moment {
-        if age_at_start < max_ttl {
-            return now;
-        }
-        let (key, end) = ((started, max_ttl), now.plus(max_ttl.saturating_sub(uptime)));
+    /// Returns when the server with this `history` may grant locks.
+    pub(super) fn end(&self, history: &History, max_ttl: Duration, now: Moment) -> Moment {
+        let wait = history.wait_after_start(max_ttl);
+        let end = now.plus(wait.max(history.wait_after_promotion(max_ttl)));
+
+        let cause = (history.started, history.recovery.last_commit, max_ttl);
         let mut latest = lock(&self.0);
-        let known = latest.filter(|(known, _)| *known == key);
-        latest
-            .insert((key, known.map_or(end, |(_, known)| known.min(end))))
-            .1
+        let known = latest.filter(|(known, _)| *known == cause);
+        let end = known.map_or(end, |(_, known)| known.min(end));
+        *latest = Some((cause, end));
+        end
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::WalWriter::{Hidden, NotStarted, Started};
     use super::*;
+
+    const MAX_TTL: Duration = Duration::from_millis(60);
+
+    /// A server that was created at 0, and has never been a standby.
+    fn server(started: Date, now: Date) -> History {
+        History {
+            now,
+            created: 0,
+            started,
+            wal_writer: Hidden,
+            recovery: Recovery::default(),
+        }
+    }
+
+    /// A server that has recovered from 1,000 on. It is now 2,000.
+    fn recovered(wal_writer: WalWriter, has_streamed: bool, last_commit: Option<Date>) -> History {
+        let recovery = Recovery {
+            has_streamed,
+            last_commit,
+        };
+        History {
+            wal_writer,
+            recovery,
+            ..server(1_000, 2_000)
+        }
+    }
+
+    fn at(millis: u64) -> Moment {
+        Moment::ZERO.plus(Duration::from_millis(millis))
+    }
 
     #[test]
     fn quarantine_ends_one_max_ttl_after_each_start() {
         let quarantine = Quarantine::default();
-        for (started, seconds, case) in [
-            (1, [60, 5, 999, 0, 55], "restarted"),
-            (1, [60, 0, 999, 40, 55], "clock set back"),
-            (2, [60, 0, 999, 40, 100], "restarted again"),
-            (3, [60, 100, 999, 0, 0], "up for long"),
-            (4, [60, 5, 60, 0, 55], "just old enough"),
-            (5, [60, 5, 59, 0, 0], "new cluster"),
-            (6, [0, 5, 999, 0, 0], "disabled"),
+        for (history, now, expected, case) in [
+            (server(1_000, 1_005), 0, 55, "restarted"),
+            (server(1_000, 900), 40, 55, "clock set back"),
+            (server(2_000, 2_000), 40, 100, "restarted again"),
+            (server(3_000, 3_100), 0, 0, "up for long"),
+            (server(60, 65), 0, 55, "just old enough"),
+            (server(59, 64), 0, 0, "new cluster"),
         ] {
-            let [max_ttl, uptime, age, now, expected] = seconds.map(Duration::from_secs);
-            let end = quarantine.end(started, max_ttl, uptime, age, Moment::ZERO.plus(now));
-            assert_eq!(end, Moment::ZERO.plus(expected), "{case}");
+            let end = quarantine.end(&history, MAX_TTL, at(now));
+            assert_eq!(end, at(expected), "{case}");
         }
+
+        let disabled = quarantine.end(&server(1_000, 1_005), Duration::ZERO, at(0));
+        assert_eq!(disabled, at(0));
+    }
+
+    #[test]
+    fn quarantine_ends_one_max_ttl_after_a_promotion() {
+        let just_now = Started(1_990);
+        for (wal_writer, has_streamed, last_commit, expected, case) in [
+            (just_now, true, Some(1_980), 50, "promoted"),
+            (just_now, true, None, 50, "idle"),
+            (just_now, true, Some(9_000), 50, "primary's clock ahead"),
+            (just_now, false, Some(1_100), 50, "followed an archive"),
+            (NotStarted, true, None, 60, "being promoted"),
+            (Started(1_900), true, Some(1_990), 0, "promoted long ago"),
+            (just_now, false, None, 0, "long crash recovery"),
+            (NotStarted, false, None, 0, "end of a crash recovery"),
+            (just_now, false, Some(900), 0, "long restore"),
+            (just_now, false, Some(1_995), 0, "restore, clock ahead"),
+            (Hidden, true, Some(1_980), 40, "no grant"),
+            (Hidden, false, Some(1_980), 40, "no grant, archive"),
+            (Hidden, true, Some(2_059), 60, "no grant, slightly ahead"),
+            (Hidden, true, Some(2_060), 0, "no grant, far ahead"),
+            (Hidden, true, None, 0, "no grant, idle"),
+            (Hidden, false, Some(900), 0, "no grant, long restore"),
+        ] {
+            let history = recovered(wal_writer, has_streamed, last_commit);
+            let end = Quarantine::default().end(&history, MAX_TTL, at(0));
+            assert_eq!(end, at(expected), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_new_cluster_is_not_exempt_after_a_promotion() {
+        let history = History {
+            created: 999,
+            started: 1_000,
+            now: 1_020,
+            ..recovered(Started(1_010), true, None)
+        };
+        assert_eq!(Quarantine::default().end(&history, MAX_TTL, at(0)), at(50));
+    }
+
+    #[test]
+    fn a_handle_does_not_pause_when_the_clock_reaches_a_commit() {
+        let (quarantine, mut history) =
+            (Quarantine::default(), recovered(Hidden, true, Some(9_000)));
+        assert_eq!(quarantine.end(&history, MAX_TTL, at(0)), at(0));
+
+        history.now = 9_000;
+        assert_eq!(quarantine.end(&history, MAX_TTL, at(7_000)), at(0));
     }
 }

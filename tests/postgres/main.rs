@@ -25,6 +25,7 @@ mod periods;
 mod plaintext;
 mod pool;
 mod poolers;
+mod promotion;
 mod refused;
 mod restarts;
 mod rotation;

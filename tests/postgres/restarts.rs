@@ -4,7 +4,7 @@
 use crate::{client, ms};
 use quorumlock::postgres::Locks;
 use quorumlock::{Answer, FaultKind};
-use quorumlock_masters::{Postgres, Stopwatch};
+use quorumlock_masters::{Postgres, PostgresBuilder, Stopwatch};
 
 /// The maximum TTL, in seconds.
 pub(crate) const MAX_TTL_SECS: u64 = 3;
@@ -12,9 +12,13 @@ pub(crate) const MAX_TTL_SECS: u64 = 3;
 /// A server that is configured as `docs/postgres.md` says, and whose data directory is older than
 /// the maximum TTL. A newer one is not quarantined.
 pub(crate) async fn old_server() -> Postgres {
+    old_server_from(Postgres::builder()).await
+}
+
+/// As [`old_server`], with further `settings`.
+pub(crate) async fn old_server_from(settings: PostgresBuilder) -> Postgres {
     // With a lower level, it could not restart as a standby.
-    let server = Postgres::builder().setting("wal_level", "replica");
-    let server = server.start().unwrap();
+    let server = settings.setting("wal_level", "replica").start().unwrap();
     let page = include_str!("../../docs/postgres.md");
     let sql = page
         .split("```")

@@ -6,12 +6,13 @@ use super::login::Login;
 use super::optional_tls::OptionalTls;
 use super::paths::Retest;
 use super::pooler::{self, Verdict};
+use super::recovery::RecoveryQuery;
 use super::transport::{Handshake, Target, first_success};
 use super::worker::Worker;
 use crate::config::Credentials;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{bad_setting, describe, from_io, from_postgres, pooled, with_timeout};
-use crate::postgres::quarantine::Quarantine;
+use crate::postgres::quarantine::{History, Quarantine, Recovery, WalWriter};
 use crate::postgres::session::{Path, RESPONSE_TIMEOUT, Session};
 use crate::quorum::Moment;
 use crate::sys::{blocking, clock};
@@ -64,6 +65,7 @@ pub(crate) struct Connector {
     pub(crate) optional_tls: Option<OptionalTls>,
     pub(crate) worker: Worker,
     pub(crate) quarantine: Quarantine,
+    pub(crate) recovery: RecoveryQuery,
     /// The verdict on a pooler, once a session has come through one. It is final, because a second
     /// probe could pass by chance.
     pub(crate) pooler: OnceCell<Verdict>,
@@ -261,24 +263,19 @@ impl Connector {
             column(&row, "standby")?,
             is_direct,
         )?;
-        let millis = |name| {
-            column::<i64>(&row, name).map(|ms| u64::try_from(ms).ok().map(Duration::from_millis))
-        };
-        session.max_ttl = millis("max_ttl")?.ok_or_else(|| bad_max_ttl("it is negative"))?;
-        // The ages are negative if the server's clock was set back.
-        session.quarantined_until = self.quarantine.end(
-            column(&row, "started")?,
-            session.max_ttl,
-            millis("uptime")?.unwrap_or_default(),
-            millis("age_at_start")?.unwrap_or_default(),
-            clock::now(),
-        );
+
+        let max_ttl = u64::try_from(column::<i64>(&row, "max_ttl")?);
+        let max_ttl = max_ttl.map_err(|_| bad_max_ttl("it is negative"))?;
+        session.max_ttl = Duration::from_millis(max_ttl);
         session.pid = column(&row, "pid")?;
         let local = session.socket.local_addr().map_err(from_io)?.as_socket();
         let seen = column::<Option<_>>(&row, "client_ip")?.zip(column(&row, "client_port")?);
         session.path = path(local, seen);
-        let (role, database, has_plpgsql, prepared, _optional, has_own_options) = tokio::join!(
+
+        // These share one round trip.
+        let (quarantined_until, role, database, has_plpgsql, prepared, _optional, has_own_options) = tokio::join!(
             biased;
+            self.end_of_quarantine(session, &row),
             optional(session, ROLE_LIMIT, column(&row, "shows_roles")?),
             optional(session, DATABASE_LIMIT, column(&row, "shows_databases")?),
             optional(session, HAS_PLPGSQL, column(&row, "knows_plpgsql")?),
@@ -286,6 +283,8 @@ impl Connector {
             session.client.batch_execute(CHECK_CLIENT),
             session.client.query_typed_one(DISABLE_TIMEOUTS, &[]),
         );
+        session.quarantined_until = quarantined_until?;
+
         let server: i32 = column(&row, "max_connections")?;
         // No limit is stored as -1.
         let limits = [Some(server), role, database].into_iter().flatten();
@@ -300,6 +299,32 @@ impl Connector {
             session.path = Path::Pooled;
         }
         Ok(())
+    }
+
+    /// Completes the history in `identity`, the row of `identify.sql`, and judges it.
+    async fn end_of_quarantine(&self, session: &Session, identity: &Row) -> Result<Moment, Fault> {
+        // The server's time is from before the next round trip, so that must not count twice.
+        let identified = clock::now();
+
+        let started = column(identity, "started")?;
+        let recovery = match column(identity, "shows_recovery")? {
+            true => self.recovery.read(session, started).await?,
+            false => Recovery::default(),
+        };
+        let wal_writer = match column(identity, "wal_writer")? {
+            Some(date) => WalWriter::Started(date),
+            None if column(identity, "shows_processes")? => WalWriter::NotStarted,
+            None => WalWriter::Hidden,
+        };
+
+        let history = History {
+            now: column(identity, "now")?,
+            created: column(identity, "created")?,
+            started,
+            wal_writer,
+            recovery,
+        };
+        Ok(self.quarantine.end(&history, session.max_ttl, identified))
     }
 }
 

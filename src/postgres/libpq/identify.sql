@@ -11,14 +11,20 @@ SELECT current_setting('server_version_num')::int4 AS version,
        has_any_column_privilege('pg_catalog.pg_roles', 'SELECT') AS shows_roles,
        has_any_column_privilege('pg_catalog.pg_database', 'SELECT') AS shows_databases,
        to_regproc('pg_catalog.plpgsql_call_handler') IS NOT NULL AS knows_plpgsql,
+       coalesce(has_function_privilege(to_regproc('pg_catalog.pg_last_wal_receive_lsn'), 'EXECUTE')
+           AND has_function_privilege(to_regproc('pg_catalog.pg_last_xact_replay_timestamp'), 'EXECUTE'),
+           false) AS shows_recovery,
        -- Times are in milliseconds.
        (1000 * extract(epoch FROM coalesce(
            nullif(current_setting('quorumlock.longest_ttl', true), ''), '30s')::interval))::int8 AS max_ttl,
-       (1000 * extract(epoch FROM began))::int8 AS started,
-       (1000 * extract(epoch FROM clock_timestamp() - began))::int8 AS uptime,
+       (1000 * extract(epoch FROM clock_timestamp()))::int8 AS now,
        -- The upper half of the system identifier is the time of initdb.
-       (1000 * (extract(epoch FROM began) - (system_identifier >> 32)))::int8 AS age_at_start
+       1000 * (system_identifier >> 32) AS created,
+       -- A backend crash also drops all locks. It restarts the checkpointer, but not the postmaster.
+       (1000 * extract(epoch FROM greatest(pg_postmaster_start_time(), checkpointer)))::int8 AS started,
+       checkpointer IS NOT NULL AS shows_processes,
+       (1000 * extract(epoch FROM wal_writer))::int8 AS wal_writer
 FROM pg_control_system(),
-     -- A backend crash also drops all locks. It restarts the checkpointer, but not the postmaster.
-     (SELECT greatest(pg_postmaster_start_time(), max(backend_start)) AS began
-      FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer') AS server
+     (SELECT max(backend_start) FILTER (WHERE backend_type = 'checkpointer') AS checkpointer,
+             max(backend_start) FILTER (WHERE backend_type = 'walwriter') AS wal_writer
+      FROM pg_stat_get_activity(NULL)) AS processes

@@ -12,6 +12,7 @@ mod negotiation;
 pub(super) mod optional_tls;
 mod paths;
 mod pooler;
+pub(super) mod recovery;
 #[cfg(feature = "tls")]
 pub(super) mod revocation;
 mod stall;
