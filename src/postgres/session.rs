@@ -60,6 +60,8 @@ pub(super) struct Session {
     pub(super) close_notify: Option<CloseNotify>,
     /// The server has warned that it stopped waiting for a standby to confirm a commit.
     pub(super) unreplicated: Arc<AtomicBool>,
+    /// It is idle, and has yet to answer the ping that another session's timeout has caused.
+    pub(super) is_in_doubt: AtomicBool,
     /// Its share of the handle's limit, unless it is idle or closed.
     pub(super) slot: Mutex<Option<Slot>>,
     /// Try and unlock for each of [`VARIANTS`].
@@ -128,7 +130,8 @@ impl Holder {
 }
 
 impl Session {
-    /// Spawns the connection on the current runtime. The connector then fills in the server's details.
+    /// Spawns the connection on the current runtime. It can take no lock until the connector has
+    /// filled in the server's details.
     pub(super) fn new(
         client: Client,
         mut connection: Connection,
@@ -144,12 +147,13 @@ impl Session {
             pid: 0,
             path: Path::Proxied,
             max_ttl: Duration::ZERO,
-            quarantined_until: Moment::ZERO,
+            quarantined_until: Moment::MAX,
             max_connections: 0,
             unreserved_connections: 0,
             has_plpgsql: false,
             close_notify: connection.close_notify,
             unreplicated: Arc::clone(&unreplicated),
+            is_in_doubt: AtomicBool::new(false),
             slot: Mutex::default(),
             prepared: Vec::new(),
             hides_locks: AtomicBool::new(false),

@@ -12,6 +12,7 @@ mod barriers;
 mod cancelled_statement;
 mod failover;
 mod hardened;
+mod idle;
 #[cfg(feature = "tls")]
 mod libpq;
 #[cfg(feature = "tracing")]

@@ -62,6 +62,7 @@ impl Acquisition<'_> {
                 id,
                 may_block: blocking || self.request.fenced,
             };
+            let (asked, had_time) = (clock::now(), !self.is_late());
             let sent = match self.lock(&session, lease, blocking).await {
                 Ok(Locked::Since(sent)) => sent,
                 Ok(Locked::Interrupted(fault)) => return fault.map_or(Ok(None), Err),
@@ -75,7 +76,12 @@ impl Acquisition<'_> {
                     session.close();
                     continue;
                 }
-                Err(fault) => return Err(self.roll_back(rollback, fault).await),
+                Err(fault) => {
+                    if had_time && fault.kind() == FaultKind::Timeout {
+                        pool.check_idle_since(asked);
+                    }
+                    return Err(self.roll_back(rollback, fault).await);
+                }
             };
             let mut fence = None;
             if self.request.fenced {
