@@ -59,51 +59,6 @@ fn a_failed_raise_blames_no_master_that_is_about_to_answer() {
 }
 
 #[test]
-fn a_clock_jumps_at_the_moment_of_a_grant() {
-    passes(&Plan {
-        seed: 416299743,
-        duration: 20000,
-        clients: vec![
-            Client {
-                tasks: 0,
-                wait: 0,
-                aligned: true,
-                lifetime: 3000,
-                ..client(Fenced, 9000, 200)
-            },
-            Client {
-                wait: 300,
-                ..client(Fenced, 9000, 2000)
-            },
-            Client {
-                tasks: 0,
-                ..client(Set, 20, 2000)
-            },
-        ],
-        triggers: vec![
-            Trigger {
-                step: Step::Raise,
-                client: None,
-                from: 7135,
-                skip: 1,
-                faults: vec![Fault(Jump(1, 500), 0, 0)],
-            },
-            Trigger {
-                step: Step::Extend,
-                client: None,
-                from: 7355,
-                skip: 3,
-                faults: vec![
-                    Fault(Jump(2, 500), 1, 1),
-                    Fault(Reject(2, "BUSY"), 2, FOREVER),
-                ],
-            },
-        ],
-        ..plan(vec![], vec![])
-    });
-}
-
-#[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_end_of_a_short_wait_blames_no_distant_master() {
     passes(&Plan {

@@ -52,7 +52,7 @@ impl Faults {
             .any(|fault| fault.0 == kind && fault.is_active())
     }
 
-    fn add(&self, fault: Fault, cause: Option<Step>) {
+    pub(super) fn add(&self, fault: Fault, cause: Option<Step>) {
         self.all().push(fault.clone());
         // The receiver is gone once the history is over.
         drop(lock(&self.added).unbounded_send((fault, cause)));

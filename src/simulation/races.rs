@@ -2,11 +2,13 @@
 //!
 //! Each step either waits for the one before it, or leaves it many round trips. So no seed matters.
 
+use super::checks;
 use super::failovers::{PROMOTED, contended};
 use super::group::NODES;
+use super::history::Request;
 use super::plan::{Client, Data, FOREVER, Fault, Job::*, Kind::*, Link, Plan, TIMEOUT, TTL};
 use super::regressions::{client, cut, plan};
-use super::time::{sleep, sleep_until, span};
+use super::time::{now, sleep, sleep_until, span};
 use super::world::{self, Report, World};
 use crate::config::Topology;
 use crate::lock::{Released, Restarts};
@@ -161,4 +163,43 @@ fn a_wait_that_ends_while_a_counter_is_restored_blames_no_replica() {
         let error = lock.wait(span(TIMEOUT / 3)).acquire().await.unwrap_err();
         assert!(error.is_wait_timeout() && error.failed() == 0, "{error:#}");
     });
+}
+
+/// The check of a grant runs before the world has learned of a jump in the same millisecond.
+#[test]
+fn a_clock_jumps_at_the_moment_of_a_grant() {
+    let violations_after = |shorten_keys: fn(&World<'_>, usize)| {
+        let events = async |world: &World<'_>| {
+            let redlock = world.connect(0, &world.current_settings()).await;
+            sleep_until(1_000).await;
+            let guard = redlock.lock("a").ttl(span(TTL)).acquire().await.unwrap();
+
+            shorten_keys(world, 0);
+            shorten_keys(world, 1);
+            let request = Request {
+                client: 0,
+                job: Exclusive,
+                names: vec!["a".to_owned()],
+                list: vec![0, 1, 2],
+                built: 0,
+            };
+            let hold = checks::begin_hold(world, &request, &guard.held(), Some(1_000));
+            checks::end_hold(world, hold);
+            guard.release().await.unwrap();
+        };
+        run_with(&plan(vec![idle()], vec![]), events).violations
+    };
+
+    let after_jump = violations_after(|world, master| {
+        let jump = Fault(Jump(master, 500), now(), now());
+        world.faults.add(jump, None);
+    });
+    assert!(after_jump.is_empty(), "{after_jump:?}");
+
+    // Without a jump to explain them, such keys fail the check.
+    let unexplained = violations_after(|world, master| {
+        let shorten = ["PEXPIRE", "a", "1500"].map(Vec::from);
+        world.server_of(master).call(&shorten).unwrap();
+    });
+    assert!(!unexplained.is_empty());
 }
