@@ -15,6 +15,7 @@ mod faults;
 mod group;
 mod health;
 mod history;
+mod logins;
 mod network;
 mod operator;
 mod plan;

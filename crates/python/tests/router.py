@@ -44,11 +44,16 @@ def as_envoy_info(reply):
     return bulk(text.replace(b"cluster_enabled:0", b"cluster_enabled:1"))
 
 
+def as_old_envoy_greeting(reply):
+    """Envoy 1.37 to 1.39 repeat a shard's greeting, with a null in place of its ID."""
+    return re.sub(rb"(\$2\r\nid\r\n):\d+\r\n", rb"\1$-1\r\n", reply)
+
+
 class Router(socketserver.ThreadingTCPServer):
     """`info` says how it answers INFO.
 
-    That is "own" (Predixy), "envoy" (Envoy 1.40, with its HELLO and TIME too), "error", or "all"
-    (as the first shard does).
+    That is "own" (Predixy), "envoy" (Envoy 1.40, with its HELLO and TIME too), "old-envoy"
+    (1.37 to 1.39), "error", or "all" (as the first shard does).
     """
 
     daemon_threads = True
@@ -83,15 +88,20 @@ class Session(socketserver.StreamRequestHandler):
 
     def answer(self, raw, words):
         command, info = words[0].upper(), self.server.info
-        if (command, info) == (b"HELLO", "envoy"):
-            return b"-NOPROTO unsupported protocol version\r\n" if words[1:] else ENVOY_HELLO
+        is_envoy = info.endswith("envoy")
+        if command == b"HELLO" and is_envoy:
+            if words[1:]:
+                return b"-NOPROTO unsupported protocol version\r\n"
+            return ENVOY_HELLO if info == "envoy" else as_old_envoy_greeting(self.forward(0, raw))
+        if command.startswith(b"EVAL") and is_envoy and not words[3:]:
+            return b"-wrong number of arguments for '%s' command\r\n" % command
         if command in (b"HELLO", b"SUBSCRIBE") or (command, info) == (b"INFO", "error"):
             return b"-ERR unknown command '%s'\r\n" % command
         if (command, info) == (b"INFO", "own"):
             return bulk(OWN_INFO)
-        if (command, info) == (b"INFO", "envoy"):
+        if command == b"INFO" and is_envoy:
             return as_envoy_info(self.forward(0, raw))
-        if (command, info) == (b"TIME", "envoy"):
+        if command == b"TIME" and is_envoy:
             # Its microseconds count from the epoch, not from the last second.
             micros = time.time_ns() // 1_000
             return b"*2\r\n" + bulk(b"%d" % (micros // 1_000_000)) + bulk(b"%d" % micros)

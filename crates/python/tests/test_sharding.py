@@ -19,6 +19,7 @@ NAMES = [f"k{number}" for number in range(40)]
 TAGGED = "{locks}:"
 # How the proxy answers INFO, and any ACL rule of its shards. `-@dangerous` forbids INFO.
 PROXIES = [f"{info}{rule}" for info in ["own", "envoy", "error"] for rule in ["", " -@dangerous"]]
+PROXIES.append("old-envoy -@dangerous")
 each_info = pytest.mark.parametrize("info", PROXIES)
 
 

@@ -254,19 +254,22 @@ impl Run<'_> {
         readings
     }
 
-    /// Raises the counters on the `lost` masters, and returns those that confirmed it.
+    /// Raises the counters on the `lost` masters, and returns those that confirmed it or needed nothing.
     async fn raise(&self, plan: &Plan, lost: Members, readings: &Readings) -> Members {
         let engine = &self.restorer.engine;
-        let targets = lost.iter().filter(|master| self.is_unchanged(*master));
-        let mut replies = engine.send(targets.collect(), Replay::Never, self.timeout, |master| {
+        let command = |master: usize| {
             let note = self.admissions[master].as_deref();
-            Command::one(plan.raise(
-                self.keys,
-                note.filter(|_| readings.may_note.contains(master)),
-            ))
+            let note = note.filter(|_| readings.may_note.contains(master));
+            Some((master, plan.raise(self.keys, note)?))
+        };
+        let targets = Members::from_iter(lost.iter().filter(|master| self.is_unchanged(*master)));
+        let commands = BTreeMap::from_iter(targets.iter().filter_map(command));
+        let asked = Members::from_iter(commands.keys().copied());
+        let mut replies = engine.send(asked, Replay::Never, self.timeout, |master| {
+            Command::one(commands[&master].clone())
         });
 
-        let mut raised = Members::NONE;
+        let mut raised = targets.without(asked);
         let mut deadline = self.deadline;
         loop {
             // Once a quorum is intact, the remaining masters get only the grace period.

@@ -72,7 +72,10 @@ impl Copier<'_> {
 
         let locks = Keys::of(page.locks);
         let raise = |target: usize| spread(&locks, &values, engine.links()[target].floors);
-        self.write(raise).await?;
+        // A proxy cannot route a script without keys.
+        if !values.is_empty() {
+            self.write(raise).await?;
+        }
         Ok(stage.next(page.cursor))
     }
 
@@ -99,6 +102,9 @@ impl Copier<'_> {
             self.repairs
                 .check_jump(self.jump, &key, value.unwrap_or(0))?;
             floors.extend(value.map(|value| (key, value)));
+        }
+        if floors.is_empty() {
+            return Ok(());
         }
         self.write(|_| raise_keys(&floors)).await
     }

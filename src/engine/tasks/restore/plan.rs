@@ -135,21 +135,23 @@ impl Plan {
     /// The command that raises one master's counters and notes them as restored for `admission`.
     ///
     /// If tokens may repeat, no note is written, so that no client trusts the counter as intact.
-    pub(super) fn raise(&self, keys: &Keys, admission: Option<&str>) -> Cmd {
+    /// Returns `None` if there is nothing to write, since a proxy cannot route a script without keys.
+    pub(super) fn raise(&self, keys: &Keys, admission: Option<&str>) -> Option<Cmd> {
         match admission {
             Some(admission) if !self.may_repeat => {
-                restore(keys, &self.numbers, admission, self.bounded)
+                Some(restore(keys, &self.numbers, admission, self.bounded))
             }
             Some(_) | None if self.bounded => {
                 let numbers = self.numbers.iter();
                 let values = numbers.map(|number| number.map_or(0, Fence::number));
                 let floors = keys.iter().map(|key| floor_of(key));
-                raise_keys(&Vec::from_iter(floors.zip(values)))
+                Some(raise_keys(&Vec::from_iter(floors.zip(values))))
             }
             Some(_) | None => {
                 let numbers = self.numbers.iter().enumerate();
                 let known = numbers.filter_map(|(index, number)| Some((index, (*number)?)));
-                spread(keys, &Vec::from_iter(known), false)
+                let known = Vec::from_iter(known);
+                (!known.is_empty()).then(|| spread(keys, &known, false))
             }
         }
     }

@@ -4,9 +4,10 @@
 
 use std::time::Duration;
 
-use quorumlock::Restarts;
+use quorumlock::{Membership, Restarts};
 
-use super::readings::Deployment;
+use super::findings::named;
+use super::readings::{Deployment, Server};
 use crate::client::settings::DEFAULT_MAX_TTL;
 use crate::output::durations::show_briefly;
 
@@ -18,6 +19,18 @@ fn recorded(deployment: &Deployment) -> Option<Duration> {
         .max()
 }
 
+/// Whether a restart can escape the clients. Behind a proxy, it breaks no connection of theirs.
+fn may_hide_restarts(server: &Server) -> bool {
+    let has_no_role = server
+        .info
+        .as_ref()
+        .is_ok_and(|info| info.get("role").is_none());
+
+    server.diagnosis.membership == Membership::Unwatched
+        || server.spread_keys.is_some()
+        || has_no_role
+}
+
 /// Returns `None` if no master records a maximum TTL, or clients do not quarantine.
 pub(super) fn describe(deployment: &Deployment) -> Option<String> {
     let max_ttl = recorded(deployment).filter(|_| deployment.restarts != Restarts::Off)?;
@@ -26,10 +39,16 @@ pub(super) fn describe(deployment: &Deployment) -> Option<String> {
         _ => "restarts or failovers leave no quorum",
     };
 
-    let mut text = format!(
-        "If {event}, no lock is granted for {}, the recorded maximum TTL.",
-        show_briefly(max_ttl)
-    );
+    let hiding = deployment.reached().filter(|(_, it)| may_hide_restarts(it));
+    let hiding = Vec::from_iter(hiding.map(|(index, _)| index));
+    let length = show_briefly(max_ttl);
+    let mut text = match hiding.is_empty() {
+        true => format!("If {event}, no lock is granted for {length}, the recorded maximum TTL."),
+        false => format!(
+            "Unknown, because clients may not notice a restart or failover of {}, and would then get locks that are still held. The recorded maximum TTL is {length}.",
+            named(deployment, &hiding)
+        ),
+    };
     if max_ttl > DEFAULT_MAX_TTL {
         text.push_str(" Held locks are extended, so long work needs no long TTL. `quorumlock masters set-max-ttl` can lower it.");
     }

@@ -335,7 +335,7 @@ pub(super) fn shards(deployment: &Deployment) -> Vec<Finding> {
             on(deployment, &[index])
         );
         Some(Finding::danger("shards", &[index], what).with_advice(
-            "A proxy runs a whole script on the shard of its first key. A set of names can then have two holders, and with clients of 0.1.10 or earlier, so can a single lock.",
+            "A proxy runs a whole script on the shard of its first key. A set of names can then have two holders, and so can a single lock if clients take the proxy for a server.",
             "Enable hash tags in the proxy, and give every client the same prefix with one: --prefix '{locks}:'. That renames every lock and moves other keys that have braces, so first read 'A proxy spreads the keys over shards' in docs/operating.md.",
         ))
     };
