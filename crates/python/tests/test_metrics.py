@@ -364,6 +364,39 @@ def test_signal_while_a_fork_waits_for_a_sink_is_raised_and_no_child_runs(progra
     program(PRELUDE + scenario).finish("7 0\n")
 
 
+def test_time_limit_of_a_worker_thread_outlasts_a_forks_wait_for_a_sink(program):
+    scenario = """
+    import ctypes
+    quorumlock._reporter._FORK_SECONDS = 600
+    entered = threading.Event()
+
+    def is_waiting():
+        frame = sys._current_frames()[worker.ident]
+        return frame.f_code.co_qualname.startswith("_pause_sinks.")
+
+    def record():
+        if not entered.is_set():
+            entered.set()
+            until(is_waiting)
+            stop = ctypes.pythonapi.PyThreadState_SetAsyncExc
+            stop(ctypes.c_ulong(worker.ident), ctypes.py_object(TimeoutError))
+
+    def job():
+        entered.wait()
+        try:
+            os.fork() or os._exit(7)
+        except TimeoutError:
+            print("raised", os.wait()[1])
+
+    worker = threading.Thread(target=job)
+    worker.start()
+    use_opentelemetry(Meter(record))
+    lock()
+    worker.join()
+    """
+    program(PRELUDE + scenario).finish("raised 0\n")
+
+
 @pytest.mark.parametrize(
     "patch",
     ["from gevent import monkey; monkey.patch_all()", "import eventlet; eventlet.monkey_patch()"],

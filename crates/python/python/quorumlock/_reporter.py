@@ -179,7 +179,7 @@ def _log_failure(library: str, sink: Sink) -> None:
 
 
 def _pause_sinks() -> None:
-    _forks.wait_in_hook(lambda: _reporting.acquire(timeout=_FORK_SECONDS))
+    _forks.wait_in_hook(lambda: _reporting.acquire(True, _FORK_SECONDS))
 
 
 def _resume_sinks() -> None:
