@@ -114,9 +114,6 @@ def test_no_first_call_releases_the_gil(program, urls):
     code = """
         import contextlib, datetime
 
-        # Native code reads this property, and the interpreter would switch threads in it.
-        quorumlock._request.Request.caller = 0
-
         _native.metrics()
         _native.keep_samples()
         with redlock.lock(key, ttl=30, wait=30, fenced=True) as held:

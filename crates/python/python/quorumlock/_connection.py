@@ -30,9 +30,10 @@ class Connection:
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
+        self._is_postgres = settings.is_postgres
         self._credentials: Credentials | None = None
         if settings.credentials is not None:
-            self._credentials = Credentials(settings.credentials, is_postgres=settings.is_postgres)
+            self._credentials = Credentials(settings.credentials, is_postgres=self._is_postgres)
         self._client = _native.Client(settings)
         self._health = _monitor.Health(self._client)
         # The in-memory connections that stand in for this one. The last is in use.
@@ -65,6 +66,10 @@ class Connection:
         if self._credentials:
             self._credentials.serve(self._client)
         return self._client
+
+    def acquire(self, request: Request) -> _native.Acquisition[_native.Guard]:
+        # Finding the caller can take a walk up the stack, and Redis has no use for it.
+        return self.client.acquire(request, request.caller if self._is_postgres else None)
 
     def check_backend(self, request: Request) -> None:
         """Refuses an advisory key on Redis, even while in-memory masters stand in for that."""

@@ -58,7 +58,7 @@ class Lock(Generic[Fence]):
         """
         self._require_no_block()
         warn_if_in_dependency(self._request)
-        acquisition = self._connection.client.acquire(self._request)
+        acquisition = self._connection.acquire(self._request)
         try:
             return self._held(self._connection.finish(acquisition, self._request))
         except BaseException:
@@ -68,7 +68,7 @@ class Lock(Generic[Fence]):
     async def acquire_async(self) -> Held[Fence]:
         """As `acquire`. Cancellation rolls the attempt back."""
         self._require_no_block()
-        acquisition = self._connection.client.acquire(self._request)
+        acquisition = self._connection.acquire(self._request)
         try:
             guard = await self._connection.finish_async(acquisition, self._request)
             return self._held(guard)
@@ -90,7 +90,7 @@ class Lock(Generic[Fence]):
         The manual has recipes for that.
         """
         client = self._connection.client
-        acquisition = client.acquire(self._request)
+        acquisition = self._connection.acquire(self._request)
         try:
             guard = await self._connection.finish_async(acquisition, self._request)
             block = self._block(guard)
@@ -137,7 +137,7 @@ class Lock(Generic[Fence]):
             return nested
 
         warn_if_in_dependency(self._request)
-        acquisition = self._connection.client.acquire(self._request)
+        acquisition = self._connection.acquire(self._request)
         block = None
         try:
             block = self._block(self._connection.finish(acquisition, self._request))
@@ -167,7 +167,7 @@ class Lock(Generic[Fence]):
         if scope and (nested := self._nest(scope, statement, task)):
             return nested
 
-        acquisition = self._connection.client.acquire(self._request)
+        acquisition = self._connection.acquire(self._request)
         block = None
         try:
             guard = await self._connection.finish_async(acquisition, self._request)

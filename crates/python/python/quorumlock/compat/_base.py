@@ -182,7 +182,7 @@ class BaseLock(_PlainLock):
             request = Request(self._key, LockOptions(ttl=ttl, wait=wait, watchdog=not ttl))
             try:
                 with self._redis_errors():
-                    await self._hold(via, via.client.acquire(request), request)
+                    await self._hold(via, via.acquire(request), request)
                 break
             except Unavailable:
                 return False
