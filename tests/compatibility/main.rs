@@ -303,7 +303,10 @@ async fn a_name_maps_to_the_same_advisory_lock() {
     let locks = Locks::connect(database.url()).await.unwrap();
     let _guard = locks.lock("job").acquire().await.unwrap();
     let key = database
-        .sql("SELECT classid, objid, objsubid FROM pg_locks WHERE locktype = 'advisory'")
+        .sql(
+            "SELECT classid, objid, objsubid FROM pg_locks WHERE locktype = 'advisory' \
+             AND database = (SELECT oid FROM pg_database WHERE datname = current_database())",
+        )
         .unwrap();
     assert_eq!(
         fixture("advisory_key.txt", async { key.clone() })
