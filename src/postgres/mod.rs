@@ -40,6 +40,21 @@
 //! every such pooler is detected. [`barriers`] makes a repeated or stale write harmless, with either
 //! kind of lock.
 
+// The files form five groups:
+// - The API: `handle`, `request`, `guard`, `key`, `transaction` and `barriers`, with `front_ends` and
+//   `listing` for the command and the Python package.
+// - One lock: `acquire` takes it, `state` keeps and releases it, and `registry` and `cleanups` track
+//   both. `quarantine` delays it, and `fence` and `periods` write through `commit`.
+// - Sharing the connections: `pool`, `limit`, `places`, `queue`, `callers` and `logins`.
+// - One connection: `session` has the statements, `primary` marks them and `fault` classifies their
+//   errors. `own_thread` runs the I/O.
+// - Logging in: `libpq` has the settings, transports and TLS, and `fuzz` tests its parser.
+//
+// A request goes from `request` to `acquire`, and takes its turn in a `queue`. `acquire/attempt` gets
+// a slot from `limit` and a session from `pool`, which logs in through `libpq` if none is idle. It
+// checks the quarantine, and tries the lock. A refused waiter goes on to wait on the server if `places`
+// lets it. A grant becomes a `state` behind a `guard`, whose release returns the session to the pool.
+//
 // Three terms of this module name different things:
 // - A *slot* is the right to one session under the handle's connection limit (`limit.rs`). It is
 //   unrelated to the slot of a semaphore on Redis.
