@@ -53,6 +53,9 @@
 //! allow at most K holders, whichever messages are lost and whichever clients crash. Releasing and
 //! extending never affect another client's lock, and a failed or cancelled acquisition is rolled back.
 //!
+//! **After a restart or failover, a Redis server grants no lock for 60 s**, and PostgreSQL none for
+//! 30 s. A request without [`wait`](Lock::wait) waits without limit.
+//!
 //! A minority of the masters may be down, but **one master that loses a key unnoticed can allow a
 //! second holder**, as after an eviction, a flush or a clock step. The first holder's work then goes
 //! on until an extension reveals the loss. "Ways to get two holders", in the repository's
