@@ -1,5 +1,6 @@
 """Passwords and tokens that rotate on PostgreSQL, and the samples of a wrong one."""
 
+import asyncio
 import json
 import threading
 import time
@@ -7,10 +8,11 @@ from pathlib import Path
 
 import psycopg
 import pytest
+import sqlalchemy
 from psycopg import sql
 
 import servers
-from quorumlock import ConfigurationError, NoQuorum, Redlock
+from quorumlock import ConfigurationError, NoQuorum, Redlock, Unavailable
 
 PATIENT = {"connect_timeout": 20}
 
@@ -169,6 +171,39 @@ def test_provider_needs_a_database_in_the_url(role):
     with Redlock(role.url(database=""), credentials=lambda: role.password) as redlock:
         with pytest.raises(ConfigurationError, match="put the database in the URL"):
             redlock.lock("k").acquire()
+
+
+def test_url_of_sqlalchemy_and_its_str_get_a_remedy_that_works(role):
+    url = sqlalchemy.make_url(role.url(role.password)).set(drivername="postgresql+psycopg")
+    remedy = r"render_as_string\(hide_password=False\)"
+
+    for masters in (url, [url], url.set(port=5432)):
+        with pytest.raises(TypeError, match=f"not SQLAlchemy's URL.*{remedy}") as raised:
+            Redlock(masters)
+        assert role.password not in str(raised.value)
+
+    with Redlock(str(url), **PATIENT) as redlock:
+        for acquire in (redlock.lock("k").acquire, lambda: asyncio.run(redlock.forget_async("k"))):
+            with pytest.raises(NoQuorum, match=rf"the password is `\*\*\*`.*{remedy}"):
+                acquire()
+
+    with Redlock(url.render_as_string(hide_password=False), **PATIENT) as redlock:
+        redlock.lock("k").acquire().release()
+
+
+def test_mask_is_blamed_only_if_the_server_has_refused_it(admin, role):
+    def refusal(url, **options):
+        with Redlock(url, **PATIENT, **options) as redlock, pytest.raises(Unavailable) as raised:
+            redlock.lock("k", wait=0).acquire()
+        return str(raised.value)
+
+    assert "SQLAlchemy" not in refusal(role.url("wrong"))
+    assert "SQLAlchemy" not in refusal(role.url("wrong:***"))
+    assert "SQLAlchemy" not in refusal(role.url("***"), credentials=lambda: "wrong")
+
+    admin.execute(f"ALTER ROLE {role.name} PASSWORD '***'")
+    with Redlock(role.url("***"), **PATIENT) as holder, holder.lock("k"):
+        assert "SQLAlchemy" not in refusal(role.url("***"))
 
 
 COUNT_REFUSALS = """

@@ -9,7 +9,7 @@ import weakref
 from datetime import timedelta
 from typing import TypeVar
 
-from . import _clock, _hints, _monitor, _native, _reporter, _shutdown
+from . import _clock, _hints, _monitor, _native, _reporter, _shutdown, _sqlalchemy_url
 from ._advisory import AdvisoryKey
 from ._credentials import Credentials
 from ._errors import Closed, InvalidArgument, Unavailable
@@ -96,6 +96,7 @@ class Connection:
             return self.wait(acquisition.operation)
         except Unavailable as refusal:
             monitor.with_hints(refusal, monitor.waits[acquisition])
+            self._explain_login(refusal)
             raise
         finally:
             monitor.waits.pop(acquisition, None)
@@ -107,9 +108,14 @@ class Connection:
             return await wait_async(acquisition.operation)
         except Unavailable as refusal:
             monitor.with_hints(refusal, monitor.waits[acquisition])
+            self._explain_login(refusal)
             raise
         finally:
             monitor.waits.pop(acquisition, None)
+
+    def _explain_login(self, refusal: Unavailable) -> None:
+        if self.settings.credentials is None:  # A provider replaces the URL's password.
+            _sqlalchemy_url.explain_mask(refusal, self.settings.urls)
 
     def close(self, at_most: timedelta) -> _native.Operation[object] | None:
         if self.replacements:
