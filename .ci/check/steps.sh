@@ -11,6 +11,8 @@ all=(--workspace --all-features)
 # The simulations and model checks take seconds when optimized, and minutes otherwise.
 lab=(--profile simulation -p quorumlock-lab --lib)
 histories=(--profile histories -p quorumlock --features testing --lib)
+# A workspace of its own, which only `wide_python` compiles.
+axum=(--manifest-path crates/python/tests/applications/axum/Cargo.toml)
 
 # Fails also if the filter matches no test.
 cargo_test() {
@@ -64,7 +66,11 @@ step_filters() {
   done
 }
 
-step_format() { cargo fmt --all --check; cargo fmt --manifest-path benches/comparison/Cargo.toml --check; }
+step_format() {
+  cargo fmt --all --check
+  cargo fmt --manifest-path benches/comparison/Cargo.toml --check
+  cargo fmt "${axum[@]}" --check
+}
 step_clippy() { cargo clippy "${all[@]}" --all-targets -- -D warnings; }
 # Selecting an example unifies features as in `clippy`, so that its dependencies are reused.
 step_rustdoc() { RUSTDOCFLAGS="-D warnings" cargo doc "${all[@]}" --no-deps --lib --example run; }
@@ -164,6 +170,9 @@ step_simulations() { cargo_test "${lab[@]}"; }
 step_wide_tests() { run_tests "$(marked wide_tests)"; }
 step_wide_python() {
   .ci/install uwsgi_python3=uwsgi-plugin-python3 || true
+  # Unlike mariadb-server, these packages have no service and no data folder.
+  .ci/install /usr/sbin/mariadbd=mariadb-server-core my_print_defaults=mariadb-client-core
+  cargo clippy --locked "${axum[@]}" --target-dir target/applications -- -D warnings
   python_tests wide
 }
 step_newest_python() {

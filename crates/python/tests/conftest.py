@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
+import databases
 import quorumlock
 import servers
 from quorumlock import _monitor
@@ -61,6 +62,13 @@ def fleet():
 @pytest.fixture(scope="session")
 def database():
     with servers.postgres() as url:
+        yield url
+
+
+@pytest.fixture(scope="session")
+def mariadb():
+    """Only for tests marked `wide`, whose step installs it."""
+    with databases.mariadb() as url:
         yield url
 
 

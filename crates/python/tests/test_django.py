@@ -53,7 +53,7 @@ def post(_=None):
 def state():
     return redlock.status("account:" + key).state
 """
-RECIPE = snippet("non_atomic_requests") + "serve(deposit)\n"
+RECIPE = snippet("def deposit") + "serve(deposit)\n"
 
 
 @pytest.fixture

@@ -31,8 +31,8 @@ from test_recipes import post, snippet
 PAGE = (Path(__file__).parents[3] / "docs/python.md").read_text()
 MONTHLY = {"once_per": "month"}
 
-# `test_django.py` has this row, which needs a database.
-tested_rows = {"the lock inside `transaction.atomic`"}
+# `test_django.py` and `test_applications.py` have these rows, which need a database.
+tested_rows = {"the lock inside `transaction.atomic`", "a session's query before the lock"}
 
 
 def row(mistake):

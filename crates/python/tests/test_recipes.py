@@ -16,6 +16,7 @@ import pytest
 import sqlalchemy
 from asgiref.sync import sync_to_async
 from fastapi import Depends, FastAPI
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import quorumlock
 import servers
@@ -164,10 +165,36 @@ def test_session_commits_under_the_lock(redlock, database, charges):
         return await asyncio.gather(*(post(app, f"/accounts/{n % 40}") for n in range(120)))
 
     names = dict(quorumlock=quorumlock, engine=engine, charge_unless_charged=charge_unless_charged)
-    exec(snippet("Session(engine)"), names)
+    exec(snippet("import Session"), names)
     assert set(asyncio.run(main(recipe(redlock, names["charge"])))) == {200}
     engine.dispose()
     assert charges() == 40
+
+
+def test_cancelled_request_commits_its_async_session_under_the_lock(memory, database, charges):
+    engine = create_async_engine(database.replace("postgres:", "postgresql+asyncpg:"))
+    began, may_end = asyncio.Event(), asyncio.Event()
+
+    async def charge_unless_charged(session, account):
+        await session.execute(sqlalchemy.text(CHARGE_ONCE.format(account)))
+        began.set()
+        await may_end.wait()
+
+    async def main(app):
+        request = asyncio.create_task(post(app, "/accounts/7"))
+        await began.wait()
+        request.cancel()
+        await asyncio.wait([request])
+
+        may_end.set()
+        async with memory.lock("account:7", wait=20):
+            assert charges() == 1
+        await engine.dispose()
+
+    names = dict(app=FastAPI(), asyncio=asyncio, AsyncSession=AsyncSession, engine=engine)
+    names |= dict(redlock=memory, charge_unless_charged=charge_unless_charged)
+    exec(snippet("AsyncSession(engine)"), names)
+    asyncio.run(main(names["app"]))
 
 
 def test_cancelled_request_holds_until_its_thread_ends(memory):

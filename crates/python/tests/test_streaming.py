@@ -63,8 +63,8 @@ async def forward(request, call_next):
     return await call_next(request)
 """
 FLASK = f"""
-import flask
-app = flask.Flask("web")
+import flask, unittest.mock
+app, db = flask.Flask("web"), unittest.mock.Mock()  # test_applications.py has a real one.
 answer = lambda chat: flask.stream_with_context(answer_sync(chat))
 {snippet("def locked_stream(")}
 {snippet("flask.Response")}
@@ -77,6 +77,7 @@ urlpatterns = [django.urls.path("chats/<int:chat>", turn)]
 synchronous = lambda get_response: lambda request: get_response(request)
 """
 DJANGO_WSGI = f"""
+from django.db import transaction
 {snippet("def locked_stream(")}
 {snippet("StreamingHttpResponse(locked_stream(")}
 answer, MIDDLEWARE = answer_sync, []
