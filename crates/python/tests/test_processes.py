@@ -214,6 +214,35 @@ def test_client_and_lock_in_a_process_pool(redlock, key):
         assert pool.submit(fence_of, lock).result() > held.fence
 
 
+def test_pool_logs_in_for_each_pickled_client_but_once_for_an_imported_one(program, tmp_path):
+    with servers.redis() as master:
+        (tmp_path / "jobs.py").write_text(f"""
+import quorumlock
+redlock = quorumlock.Redlock({master.url!r}, timeout=20, restarts="off")
+
+def work(client=None):
+    with (client or redlock).lock("k"):
+        pass
+""")
+        program(f"""
+            import concurrent.futures, multiprocessing, redis
+            sys.path.append({str(tmp_path)!r})
+            import jobs
+            admin = redis.Redis.from_url({master.url!r})
+            logins = lambda: admin.info("stats")["total_connections_received"]
+
+            spawn = multiprocessing.get_context("spawn")
+            with concurrent.futures.ProcessPoolExecutor(1, spawn) as pool:
+                def logins_for(client):
+                    before = logins()
+                    list(pool.map(jobs.work, [client] * 20))
+                    return logins() - before
+
+                imported, pickled = logins_for(None), logins_for(jobs.redlock)
+            assert imported <= 2 and pickled >= 20, (imported, pickled)
+        """).finish()
+
+
 def test_in_memory_client_cannot_be_pickled(memory):
     for value in (memory, memory.lock("k")):
         with pytest.raises(TypeError, match="InMemory"):

@@ -14,6 +14,12 @@ import servers
 from test_recipes import snippet
 
 RECIPE = snippet("def send_invoice")
+# As the manual advises for a backlog. Its retries are hastened, and counted.
+BACKLOG_RECIPE = (
+    RECIPE.replace("retry_backoff=True", "max_retries=None, default_retry_delay=0.1")
+    .replace("wait=60", "wait=0")
+    .replace("send_invoice", "backlogged")
+)
 
 # The first worker hangs in each task. An invoice is named after the task that sends it.
 APP = """
@@ -53,6 +59,12 @@ def retrying(invoice):
 def not_rejecting(invoice):
     send(invoice)
 
+{backlog_recipe}
+
+@app.task
+def unrelated(invoice):
+    pass
+
 @app.task(acks_late=True, reject_on_worker_lost=True, max_retries=0)
 def fatal(invoice):
     pathlib.Path(f"{{invoice}}.begun.{{os.getpid()}}").touch()
@@ -67,6 +79,14 @@ def record_lost_child(args, exception, **_):
 def record_outcome(args, state, **_):
     if state != "RETRY":
         pathlib.Path(f"{{args[0]}}.ended.{{state}}").touch()
+
+@celery.signals.task_success.connect
+def record_success(sender, **_):
+    pathlib.Path(f"{{sender.request.id}}.succeeded").touch()
+
+@celery.signals.task_retry.connect
+def record_retry(request, **_):
+    pathlib.Path(f"{{request.id}}.retry.{{request.retries}}").touch()
 """
 
 
@@ -86,7 +106,8 @@ def test_recipe_waits_for_longer_than_its_ttl():
 def queued(tasks, fleet, prefix, folder):
     """Writes the worker's module, and yields a client whose broker has these tasks."""
     with servers.redis() as broker, Celery(broker=broker.url, set_as_current=False) as app:
-        code = APP.format(broker=broker.url, masters=fleet.urls, prefix=prefix, recipe=RECIPE)
+        recipes = dict(recipe=RECIPE, backlog_recipe=BACKLOG_RECIPE)
+        code = APP.format(broker=broker.url, masters=fleet.urls, prefix=prefix, **recipes)
         (folder / "app.py").write_text(code)
         for task in tasks:
             app.send_task(f"app.{task}", [task])
@@ -143,6 +164,21 @@ def test_only_a_rejected_task_survives_the_death_of_the_workers_child(fleet, key
 
     assert ended == {"send_invoice.ended.SUCCESS", "not_rejecting.ended.LOST"}
     assert [path.name for path in tmp_path.glob("*.sent")] == ["send_invoice.sent"]
+
+
+def test_backlog_without_a_wait_leaves_processes_free_and_fails_no_task(
+    fleet, redlock, key, tmp_path
+):
+    (tmp_path / "killed").touch()  # So that no task hangs.
+    tasks = ["backlogged"] * 6  # The worker has three processes.
+
+    with queued([*tasks, "unrelated"], fleet, key, tmp_path), contextlib.ExitStack() as stack:
+        with redlock.lock(f"{key}invoice:backlogged"):
+            stack.enter_context(worker(tmp_path))
+            wait_for_files(tmp_path, "*.retry.4", len(tasks))  # Beyond Celery's default.
+            assert wait_for_files(tmp_path, "*.ended.*", 1) == {"unrelated.ended.SUCCESS"}
+
+        wait_for_files(tmp_path, "*.succeeded", len(tasks) + 1)
 
 
 def test_task_that_always_kills_its_process_loops_despite_max_retries(fleet, key, tmp_path):
