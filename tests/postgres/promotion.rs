@@ -2,6 +2,7 @@
 
 use crate::ms;
 use crate::restarts::{MAX_TTL_SECS, old_server_from};
+use crate::standby::reaches;
 use crate::support::{completes, eventually, secs};
 use futures_util::future::join_all;
 use quorumlock::postgres::Locks;
@@ -202,6 +203,23 @@ async fn a_passing_error_does_not_switch_the_quarantine_off() {
     let locks = Locks::connect(server.url()).await.unwrap();
     let _guard = completes(locks.lock("job").acquire()).await.unwrap();
     assert_eq!(server.sql("SELECT last_value FROM calls").unwrap(), "2");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_login_that_hangs_delays_no_other() {
+    let server = Postgres::start();
+    let second_hangs = "IF nextval('calls') = 2 THEN PERFORM pg_sleep(600); END IF; RETURN NULL";
+    let hanging = replace("pg_last_wal_receive_lsn", "pg_lsn", second_hangs);
+    let sql = format!("CREATE SEQUENCE calls; {hanging}");
+    server.sql(&sql).unwrap();
+    let locks = Locks::connect(server.url()).await.unwrap();
+    let _uses_the_only_session = locks.lock(1).acquire().await.unwrap();
+
+    let hung = tokio::spawn(locks.lock(2).try_acquire());
+    reaches(&server, "SELECT last_value FROM calls", "2").await;
+    let _other = locks.lock(3).try_acquire().await.unwrap();
+    assert!(!hung.is_finished());
 }
 
 #[tokio::test]

@@ -1,15 +1,15 @@
 //! Asks a server what it has replayed, which reveals that it is a promoted standby.
 //!
-//! Aurora refuses these functions, and logs each call. So a handle asks no more after a refusal, and
-//! simultaneous logins to one server share an answer. None of them waits longer than for its own.
+//! Aurora refuses these functions, and logs each call. So a handle asks no more after a refusal. Until
+//! it has had a first reply, simultaneous logins to one server share that query. Later ones do not,
+//! since one slow connection would then delay the others.
 
 use crate::master::Fault;
 use crate::postgres::fault::from_postgres;
 use crate::postgres::quarantine::{Date, Recovery};
 use crate::postgres::session::Session;
 use crate::sys::lock;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::OnceCell;
 
 const QUERY: &str = "SELECT pg_last_wal_receive_lsn() IS NOT NULL, \
@@ -20,7 +20,8 @@ const PASSING: [&str; 2] = ["53", "57"];
 
 #[derive(Default)]
 pub(crate) struct RecoveryQuery {
-    is_refused: AtomicBool,
+    /// Whether the first reply was a refusal.
+    is_refused: OnceLock<bool>,
     /// The query in progress, with the start time of the server that it was sent to.
     pending: Mutex<(Date, Weak<OnceCell<Recovery>>)>,
 }
@@ -28,6 +29,10 @@ pub(crate) struct RecoveryQuery {
 impl RecoveryQuery {
     /// Reads the recovery of the primary that started at `started`.
     pub(super) async fn read(&self, session: &Session, started: Date) -> Result<Recovery, Fault> {
+        if self.is_refused.get().is_some() {
+            return self.ask(session).await;
+        }
+
         let answer = self.shared_answer(started);
         answer.get_or_try_init(|| self.ask(session)).await.copied()
     }
@@ -41,22 +46,21 @@ impl RecoveryQuery {
     }
 
     async fn ask(&self, session: &Session) -> Result<Recovery, Fault> {
-        if self.is_refused.load(Ordering::Relaxed) {
+        if self.is_refused.get() == Some(&true) {
             return Ok(Recovery::default());
         }
 
-        match session.client.query_typed_one(QUERY, &[]).await {
-            Ok(row) => Ok(Recovery {
+        let reply = match session.client.query_typed_one(QUERY, &[]).await {
+            Ok(row) => Some(Recovery {
                 has_streamed: row.try_get(0).map_err(from_postgres)?,
                 last_commit: row.try_get(1).map_err(from_postgres)?,
             }),
-            Err(error) if is_refusal(&error) => {
-                self.is_refused.store(true, Ordering::Relaxed);
-                Ok(Recovery::default())
-            }
+            Err(error) if is_refusal(&error) => None,
             // Going on without the answer would skip a quarantine.
-            Err(error) => Err(from_postgres(error)),
-        }
+            Err(error) => return Err(from_postgres(error)),
+        };
+        self.is_refused.get_or_init(|| reply.is_none());
+        Ok(reply.unwrap_or_default())
     }
 }
 
