@@ -60,8 +60,6 @@ pub(super) struct Session {
     pub(super) close_notify: Option<CloseNotify>,
     /// The server has warned that it stopped waiting for a standby to confirm a commit.
     pub(super) unreplicated: Arc<AtomicBool>,
-    /// It is idle, and has yet to answer the ping that another session's timeout has caused.
-    pub(super) is_in_doubt: AtomicBool,
     /// Its share of the handle's limit, unless it is idle or closed.
     pub(super) slot: Mutex<Option<Slot>>,
     /// Try and unlock for each of [`VARIANTS`].
@@ -153,7 +151,6 @@ impl Session {
             has_plpgsql: false,
             close_notify: connection.close_notify,
             unreplicated: Arc::clone(&unreplicated),
-            is_in_doubt: AtomicBool::new(false),
             slot: Mutex::default(),
             prepared: Vec::new(),
             hides_locks: AtomicBool::new(false),

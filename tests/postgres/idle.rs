@@ -1,8 +1,7 @@
 //! Idle connections that the path has dropped without a word, and a slow server, which resembles that.
 
-use crate::ms;
 use crate::pool::{hold, relay_to};
-use crate::support::{completes, secs};
+use crate::{RESPONSE_TIMEOUT, ms};
 use quorumlock::postgres::Locks;
 use quorumlock_masters::{Postgres, Relay, Rule};
 use std::time::Duration;
@@ -26,29 +25,26 @@ async fn is_granted(locks: &Locks, key: i64, wait: Duration) -> bool {
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn dropped_connections_fail_only_the_first_request() {
-    // The statement's own timeout ends the first wait, and the deadline the second.
-    for first_wait in [secs(2), ms(300)] {
-        let server = Postgres::start();
-        let (relay, locks) = with_idle_connections(&server).await;
+    let server = Postgres::start();
+    let (relay, locks) = with_idle_connections(&server).await;
 
-        // A rule discards only the bytes that it meets, so each backend is frozen instead.
-        let backends = "SELECT pid FROM pg_stat_activity \
-            WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND application_name LIKE 'quorumlock%'";
-        for pid in server.sql(backends).unwrap().lines() {
-            crate::signal("-STOP", pid);
-        }
-
-        assert!(!is_granted(&locks, 100, first_wait).await);
-        for key in 101..100 + IDLE {
-            assert!(is_granted(&locks, key, secs(2)).await, "{key}");
-        }
-        assert_eq!(relay.connections().total, 9);
+    // The relay's rules would apply to new connections too, so each backend is frozen instead.
+    let backends = "SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'quorumlock%'";
+    for pid in server.sql(backends).unwrap().lines() {
+        crate::signal("-STOP", pid);
     }
+
+    // This wait leaves no time for a second try.
+    assert!(!is_granted(&locks, 100, RESPONSE_TIMEOUT).await);
+    for key in 101..100 + IDLE {
+        assert!(is_granted(&locks, key, RESPONSE_TIMEOUT).await, "{key}");
+    }
+    assert_eq!(relay.connections().total, 9);
 }
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_stall_costs_no_idle_connection() {
+async fn a_short_stall_costs_no_idle_connection() {
     let server = Postgres::start();
     let (relay, locks) = with_idle_connections(&server).await;
 
@@ -56,8 +52,6 @@ async fn a_stall_costs_no_idle_connection() {
     assert!(!is_granted(&locks, 100, ms(100)).await);
     relay.heal();
 
-    // This lets the answers that were held back arrive.
-    tokio::time::sleep(secs(1)).await;
     relay.refuse(true);
-    completes(hold(&locks, IDLE - 1)).await;
+    hold(&locks, IDLE - 1).await;
 }

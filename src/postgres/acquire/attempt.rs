@@ -62,7 +62,7 @@ impl Acquisition<'_> {
                 id,
                 may_block: blocking || self.request.fenced,
             };
-            let (asked, had_time) = (clock::now(), !self.is_late());
+            let asked = clock::now();
             let sent = match self.lock(&session, lease, blocking).await {
                 Ok(Locked::Since(sent)) => sent,
                 Ok(Locked::Interrupted(fault)) => return fault.map_or(Ok(None), Err),
@@ -70,15 +70,13 @@ impl Acquisition<'_> {
                     rollback.checkin();
                     return Ok(None);
                 }
-                Err(fault)
-                    if !self.time_left().is_zero() && pool.discard_idle_after(&fault) && reused =>
-                {
-                    session.close();
-                    continue;
-                }
                 Err(fault) => {
-                    if had_time && fault.kind() == FaultKind::Timeout {
-                        pool.check_idle_since(asked);
+                    // A timeout that the deadline has cut short is no evidence of a dead connection.
+                    let has_time = !self.time_left().is_zero();
+                    let is_evidence = has_time || clock::now().since(asked) >= RESPONSE_TIMEOUT;
+                    if is_evidence && pool.discard_idle_after(&fault) && reused && has_time {
+                        session.close();
+                        continue;
                     }
                     return Err(self.roll_back(rollback, fault).await);
                 }
