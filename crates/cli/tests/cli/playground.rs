@@ -386,7 +386,7 @@ fn add_move_and_remove_faults(page: &mut Page) {
     let time = |page: &mut Page| page.number("#faults li:nth-child(2) input", "valueAsNumber");
     for (choice, step) in [
         "M2 crashes",
-        "M2 is partitioned",
+        "a and b are cut off from M2",
         "The clock of M2 is stepped",
     ]
     .into_iter()

@@ -2,14 +2,15 @@
 //!
 //! These tests read the printed text, as a student does, and use none of the narrator's reasoning.
 
-use super::sentence::number;
+use super::sentence::{moment, number};
 use super::{Exchange, Narrative, Step, Who, narrate};
 use crate::ablation;
 use crate::claims::Judge;
 use crate::history::{Effect, Event, EventKind, History, RequestKind, TokenId};
-use crate::plan::{FaultKind, LockModel, LockStrategy, Plan};
+use crate::plan::{FaultKind, Flaw, LockModel, LockStrategy, Plan};
 use crate::scenario::{self, Outcome, Override};
 use crate::search::{Plans, World, draw_with};
+use crate::time::Time;
 use quorumlock::quorum::{QuorumConfig, quorum_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -36,8 +37,47 @@ const RULES: &[Rule] = &[
     ("held by", |clause| {
         clause.text.starts_with("It is also") || denials_name_the_owner(clause)
     }),
-    ("key still exists", every_attempt_met_the_key),
-    ("still holds the lock", every_attempt_met_the_key),
+    ("key still exists", |clause| keys_met_are(clause, Age::Old)),
+    ("still holds the lock", |clause| {
+        keys_met_are(clause, Age::Old)
+    }),
+    ("a new attempt by", |clause| keys_met_are(clause, Age::New)),
+    ("holds the lock again", |clause| {
+        keys_met_are(clause, Age::New)
+    }),
+    ("crashes before the reply", |clause| {
+        let crash = FaultKind::Crash(clause.token().client);
+        clause.plan.faults.iter().any(|fault| fault.strike == crash)
+            && clause.subjects_satisfy(RequestKind::Set, |request| request.heard.is_none())
+    }),
+    ("it expired", |clause| {
+        clause.text.contains("although it expired at") || clause.validity() <= clause.step.at
+    }),
+    ("is about to end", |clause| {
+        clause.step.at < clause.validity()
+    }),
+    ("has recorded the period", |clause| {
+        clause.model.flaw != Some(Flaw::NoRecord)
+    }),
+    ("keep no record", |clause| {
+        clause.model.flaw == Some(Flaw::NoRecord)
+    }),
+    ("from the readers", |clause| {
+        clause.subjects_satisfy(RequestKind::Release, succeeded) && removes_one_reader(clause)
+    }),
+    ("cut off from", cut_links_carry_nothing),
+    (" sent at ", delayed_requests_are_dated),
+    (" sent from ", delayed_requests_are_dated),
+    ("The rollback deletes", |clause| {
+        clause.subjects_satisfy(RequestKind::Undo, |request| {
+            matches!(request.done, Some((_, Effect::ToAnother(_))))
+        })
+    }),
+    ("The rollback does not match", |clause| {
+        clause.subjects_satisfy(RequestKind::Undo, |request| {
+            matches!(request.done, Some((_, Effect::Foreign)))
+        })
+    }),
     ("no master has the key", |clause| {
         let is_missing = |delete: &Exchange| matches!(delete.done, Some((_, Effect::Missing)));
         let deletes = clause
@@ -166,21 +206,73 @@ fn denials_name_the_owner(clause: &Clause<'_>) -> bool {
     })
 }
 
-fn every_attempt_met_the_key(clause: &Clause<'_>) -> bool {
-    let is_named = |holder: TokenId| {
-        clause
-            .text
-            .starts_with(&Who::Client(holder.client).to_string())
+/// Whether a key is newer than any that a contender met in its last attempt before the step.
+#[derive(Clone, Copy, PartialEq)]
+enum Age {
+    Old,
+    New,
+}
+
+/// Every attempt was denied by the named holder, and the oldest key that it met has this age.
+fn keys_met_are(clause: &Clause<'_>, age: Age) -> bool {
+    let keys_met = |attempt: TokenId| {
+        let exchanges = clause.narrative.exchanges.iter();
+        exchanges
+            .filter(move |one| (one.message.token, one.message.kind) == (attempt, RequestKind::Set))
+            .filter_map(|one| one.holder.filter(|key| clause.is_about(*key)))
     };
+    let mut known = BTreeMap::new();
 
-    let requests = clause.requests(RequestKind::Set);
-    let denied = requests.filter(|one| one.holder.is_some_and(is_named));
-    let denied: BTreeSet<TokenId> = denied.map(|one| one.message.token).collect();
+    clause.events().all(|event| {
+        let EventKind::Tries(token) = event.what else {
+            return true;
+        };
+        let known = known.entry(token.client).or_insert_with(|| {
+            let attempt = token.attempt - 1;
+            keys_met(TokenId { attempt, ..token }).max()
+        });
 
-    clause.events().all(|event| match event.what {
-        EventKind::Tries(token) => denied.contains(&token),
-        _ => true,
+        let oldest = keys_met(token).min();
+        oldest.is_some() && (oldest <= *known) == (age == Age::Old)
     })
+}
+
+/// While a step's faults last, nothing that a named client sends reaches a named master.
+fn cut_links_carry_nothing(clause: &Clause<'_>) -> bool {
+    let faults = clause.narrative.troubles.iter();
+    let own =
+        faults.filter(|fault| clause.has_event(|what| what == EventKind::Struck(fault.fault)));
+    let until = own.map(|fault| fault.until).min().unwrap();
+
+    // "a and b are cut off from M1, and c is cut off from M2": each subject ends the part before.
+    let parts: Vec<&str> = clause.text.split("cut off from").collect();
+    parts.windows(2).all(|pair| {
+        let subject = clients_in(pair[0]);
+        let masters = masters_in(pair[1]);
+
+        !subject.is_empty()
+            && !clause.narrative.exchanges.iter().any(|request| {
+                subject.contains(&request.message.token.client)
+                    && (masters.is_empty() || masters.contains(&request.message.master))
+                    && request.sent > Some(clause.step.at)
+                    && request.done.is_some_and(|(done, _)| done < until)
+            })
+    })
+}
+
+/// Every request that arrives late was sent within the times that the clause gives.
+fn delayed_requests_are_dated(clause: &Clause<'_>) -> bool {
+    let sent = clause.exchanges().filter_map(|request| request.sent);
+    let sent: BTreeSet<Time> = sent.filter(|sent| *sent < clause.step.at).collect();
+
+    [sent.first(), sent.last()]
+        .into_iter()
+        .all(|time| time.is_some_and(|time| clause.text.contains(&format!(" {} ", moment(*time)))))
+}
+
+fn removes_one_reader(clause: &Clause<'_>) -> bool {
+    let client = clause.token().client;
+    clause.model.is_reader(client) && clause.model.flaw != Some(Flaw::ReaderDeletesKey)
 }
 
 fn nothing_was_heard(clause: &Clause<'_>) -> bool {
@@ -230,18 +322,23 @@ fn key_was_missed(clause: &Clause<'_>) -> bool {
 }
 
 fn deletes_took_effect(clause: &Clause<'_>) -> bool {
-    clause.subjects_satisfy(RequestKind::Release, succeeded)
+    clause.subjects_satisfy(RequestKind::Release, succeeded) && !removes_one_reader(clause)
 }
 
 fn repeats_are_counted(clause: &Clause<'_>) -> bool {
+    if clause.text.contains("to extend") {
+        let count = number(clause.extension_rounds());
+        return clause.text.contains(&format!(" {count} more"));
+    }
+
     let attempts = clause.events();
     let attempts = attempts.filter(|event| matches!(event.what, EventKind::Tries(_)));
-    let count = match clause.text.contains("to extend") {
-        true => clause.extension_rounds(),
-        false => attempts.count(),
-    };
+    let times: Vec<Time> = attempts.map(|event| event.at).collect();
+    let (count, last) = (number(times.len()), moment(*times.iter().max().unwrap()));
 
-    clause.text.contains(&format!(" {} more", number(count)))
+    clause
+        .text
+        .contains(&format!(" {count} more times until {last}"))
 }
 
 fn succeeded(request: &Exchange) -> bool {
@@ -257,6 +354,15 @@ pub(crate) fn numbers_in(text: &str) -> Vec<u64> {
 pub(crate) fn masters_in(text: &str) -> Vec<u8> {
     let names = words(text).filter_map(|word| word.strip_prefix('M')?.parse::<u8>().ok());
     names.map(|name| name - 1).collect()
+}
+
+/// The clients that a text names. It must not have the article "a".
+fn clients_in(text: &str) -> Vec<u8> {
+    let names = words(text).filter_map(|word| match word.as_bytes() {
+        [letter @ b'a'..=b'h'] => Some(letter - b'a'),
+        _ => None,
+    });
+    names.collect()
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
@@ -302,6 +408,24 @@ impl Clause<'_> {
             _ => None,
         });
         token.unwrap()
+    }
+
+    /// Whether this key belongs to the holder that the clause begins with.
+    fn is_about(&self, key: TokenId) -> bool {
+        let text = self.text.trim_start_matches("a new attempt by ");
+        text.starts_with(&Who::Client(key.client).to_string())
+    }
+
+    /// The end of the validity that the step's attempt had before the step.
+    fn validity(&self) -> Time {
+        let mut before = self.history.events[..self.step.events[0]].iter().rev();
+        let until = before.find_map(|event| match event.what {
+            EventKind::Holds { token, until, .. } | EventKind::Extended(token, until) => {
+                (token == self.token()).then_some(until)
+            }
+            _ => None,
+        });
+        until.unwrap()
     }
 
     /// The number of votes that the step's client can get. A naive one asks a single master.
@@ -506,7 +630,7 @@ fn has_plausible_delay(plan: &Plan, narrative: &Narrative, exchange: &Exchange) 
         })
 }
 
-fn changed(name: &str, changes: &[&str]) -> Outcome {
+pub(crate) fn changed(name: &str, changes: &[&str]) -> Outcome {
     let changes: Vec<Override> = changes.iter().map(|one| one.parse().unwrap()).collect();
     let mut file = scenario::file(name).unwrap().clone();
 
@@ -535,7 +659,7 @@ fn random(world: World, seed: u64) -> Outcome {
     simulated(draw_with(world, 12, seed), run)
 }
 
-fn trace_of(name: &str, changes: &[&str]) -> String {
+pub(crate) fn trace_of(name: &str, changes: &[&str]) -> String {
     let run = changed(name, changes);
     narrate(&run.plan, &run.history, &run.findings).to_string()
 }

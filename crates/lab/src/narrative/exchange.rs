@@ -7,7 +7,7 @@
 
 use super::sentence::{Sentence, client, exact, master, moment};
 use crate::history::{Effect, EventKind, History, Message, RequestKind, TokenId};
-use crate::plan::{FaultKind, Plan};
+use crate::plan::{FaultKind, Flaw, LockModel, Plan};
 use crate::simulator::Annotations;
 use crate::time::Time;
 use std::collections::BTreeMap;
@@ -35,6 +35,8 @@ pub struct Exchange {
     is_lost: bool,
     /// A `Count` request queries permits or a period in this run, rather than the fencing counter.
     reads_state: bool,
+    /// A delete removes only the client's entry from a list of readers.
+    pub(super) removes_reader: bool,
 }
 
 /// All exchanges of a history, and to which one each event belongs.
@@ -51,7 +53,7 @@ pub(super) struct Exchanges {
     counters: Vec<u64>,
     /// The (client, master) pairs that currently have stranded requests.
     stranded: Vec<(u8, u8)>,
-    reads_state: bool,
+    model: LockModel,
 }
 
 impl Exchanges {
@@ -59,12 +61,12 @@ impl Exchanges {
         plan: &Plan,
         history: &History,
         annotations: &Annotations,
-        reads_state: bool,
+        model: &LockModel,
     ) -> Self {
         let mut paired = Self {
             keys: vec![None; plan.setting.masters],
             counters: annotations.initial_counters.clone(),
-            reads_state,
+            model: *model,
             ..Self::default()
         };
         for (index, event) in history.events.iter().enumerate() {
@@ -169,7 +171,9 @@ impl Exchanges {
             counter: None,
             heard_in: None,
             is_lost: false,
-            reads_state: self.reads_state,
+            reads_state: !self.model.is_ordinary(),
+            removes_reader: self.model.is_reader(message.token.client)
+                && self.model.flaw != Some(Flaw::ReaderDeletesKey),
         });
         index
     }
@@ -238,6 +242,9 @@ impl Exchange {
             RequestKind::Set => format!("asks {m} for the lock"),
             RequestKind::Heal => format!("asks {m} to recreate its key"),
             RequestKind::Extend => format!("asks {m} to extend the lock"),
+            RequestKind::Release if self.removes_reader => {
+                format!("asks {m} to remove it from the readers")
+            }
             RequestKind::Release => format!("asks {m} to delete its key"),
             RequestKind::Undo => format!("sends a rollback to {m}"),
             RequestKind::Raise => format!("asks {m} to raise its fencing counter"),
@@ -256,7 +263,7 @@ impl Exchange {
     }
 
     /// The verb phrase for the master's response.
-    pub(super) fn describe_effect(&self) -> String {
+    fn describe_effect(&self) -> String {
         let Some((_, effect)) = self.done else {
             return "never receives it".to_owned();
         };
@@ -280,6 +287,9 @@ impl Exchange {
             (RequestKind::Heal, Effect::Foreign) => format!("refuses: held by {whose}"),
             (RequestKind::Extend | RequestKind::Expire, Effect::Yes) => {
                 format!("keeps the key{until}")
+            }
+            (RequestKind::Release | RequestKind::Undo, Effect::Yes) if self.removes_reader => {
+                "removes it".to_owned()
             }
             (RequestKind::Release | RequestKind::Undo, Effect::Yes) => "deletes the key".to_owned(),
             (RequestKind::Raise | RequestKind::Spread, Effect::Yes) => "accepts".to_owned(),

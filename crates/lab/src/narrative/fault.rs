@@ -63,6 +63,34 @@ fn members(set: u8) -> Vec<u8> {
     (0..8).filter(|member| set >> member & 1 == 1).collect()
 }
 
+/// A partition as the links that it cuts, which is all that the clients notice of it.
+///
+/// Any other fault stays as it is, and so does a partition that cuts no link.
+pub(crate) fn as_links(plan: &Plan, kind: FaultKind) -> Vec<FaultKind> {
+    let FaultKind::Part { span, .. } = kind else {
+        return vec![kind];
+    };
+    let (near_clients, near_masters) = targets_of(kind);
+
+    let mut links = Vec::new();
+    for (client, of) in (0_u8..).zip(&plan.clients) {
+        let is_near = near_clients.contains(&client);
+        let listed: BTreeSet<u8> = of.list.iter().collect();
+        let across = listed
+            .into_iter()
+            .filter(|master| near_masters.contains(master) != is_near);
+
+        links.extend(across.map(|master| FaultKind::Cut {
+            client,
+            master,
+            way: Direction::Both,
+            span,
+        }));
+    }
+
+    if links.is_empty() { vec![kind] } else { links }
+}
+
 /// The combined targets of several faults.
 struct Targets {
     clients: BTreeSet<u8>,
@@ -107,8 +135,14 @@ impl Targets {
     }
 }
 
-/// Describes simultaneous faults of one kind. `masters` is the total number of masters.
-pub(crate) fn injection(kinds: &[FaultKind], masters: usize) -> String {
+/// Describes simultaneous faults of one kind.
+pub(crate) fn injection(plan: &Plan, kinds: &[FaultKind]) -> String {
+    let kinds = kinds.iter().flat_map(|kind| as_links(plan, *kind));
+    describe(&Vec::from_iter(kinds), plan.setting.masters)
+}
+
+/// `masters` is the total number of masters.
+fn describe(kinds: &[FaultKind], masters: usize) -> String {
     let who = Targets::by(kinds, masters);
     let Some(first) = kinds.first() else {
         return "A key changes on a master".to_owned();
@@ -230,7 +264,7 @@ pub(super) fn recovery(plan: &Plan, kinds: &[FaultKind]) -> String {
         who.form("is", "are"),
         who.form("has", "have"),
     );
-    let (s, es) = (who.form("s", ""), who.form("es", ""));
+    let s = who.form("s", "");
     let Some(first) = kinds.first() else {
         return "A fault ends".to_owned();
     };
@@ -262,7 +296,7 @@ pub(super) fn recovery(plan: &Plan, kinds: &[FaultKind]) -> String {
             who.clients(),
             who.masters()
         ),
-        FaultKind::Part { .. } => format!("{all} reach{es} the others again"),
+        FaultKind::Part { .. } => "The partition ends".to_owned(),
         FaultKind::Failover(..) | FaultKind::SetClock(..) => format!("{all} {has} recovered"),
     }
 }

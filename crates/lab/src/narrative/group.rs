@@ -32,7 +32,7 @@ impl Narrator<'_> {
                 let (new, old, lag) = (master(new), master(old), span(*lag));
                 format!("{new} replaces {old} as the primary, and lags by {lag}")
             }
-            _ => fault::injection(kinds, self.plan.setting.masters),
+            _ => fault::injection(self.plan, kinds),
         }
     }
 

@@ -13,6 +13,7 @@ mod fault;
 mod fencing;
 mod group;
 mod grouping;
+mod late;
 mod narrator;
 mod repeat;
 mod replay;
@@ -28,6 +29,7 @@ mod work;
 
 pub(crate) use admission::{Quarantine, quarantines};
 pub use exchange::Exchange;
+pub(crate) use fault::as_links;
 pub use fault::{is_alike, label, targets_of};
 pub(crate) use replay::Replay;
 pub use sentence::{Part, Sentence, Who, exact, moment, span};
@@ -82,7 +84,7 @@ pub(crate) fn narrate_with(
     findings: &Findings,
     Replay { model, annotations }: &Replay,
 ) -> Narrative {
-    let exchanges = Exchanges::pair(plan, history, annotations, !model.is_ordinary());
+    let exchanges = Exchanges::pair(plan, history, annotations, model);
     let holds = spans::hold_intervals(plan, history);
     let keys = spans::keys(plan, history);
     let faults = spans::fault_intervals(plan, history);

@@ -181,6 +181,10 @@ impl Narrator<'_> {
             _ => None,
         });
         let why = match loss {
+            // A holder stops a little early, so that it has stopped when its validity ends.
+            Some(Loss::Expired) if self.is_still_valid(bundle, token) => {
+                "its validity is about to end"
+            }
             Some(Loss::Expired) | None => "it expired",
             Some(Loss::HeldTooLong) => "the maximum hold time was reached",
             Some(Loss::NotOurs { .. }) => "too many masters no longer have its key",
@@ -217,6 +221,20 @@ impl Narrator<'_> {
             "{}{now} detects that it has lost the lock: {why}",
             client(token.client)
         )
+    }
+
+    /// Whether the validity that a hold was last given lasts beyond the start of `bundle`.
+    fn is_still_valid(&self, bundle: &Bundle, token: TokenId) -> bool {
+        let before = &self.history.events[..bundle.events.first().copied().unwrap_or(0)];
+        let valid_until = before.iter().rev().find_map(|event| match event.what {
+            EventKind::Holds {
+                token: of, until, ..
+            }
+            | EventKind::Extended(of, until) => (of == token).then_some(until),
+            _ => None,
+        });
+
+        valid_until.is_some_and(|until| bundle.at < until)
     }
 
     fn runs_out(&self, hold: HoldInterval) -> String {

@@ -3,14 +3,15 @@
 use super::grouping::{Bundle, Topic};
 use super::narrator::Narrator;
 use super::sentence::{client, list, moment, number};
+use crate::history::{RequestKind, TokenId};
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Outcomes that the trace has already reported.
 #[derive(Debug, Default)]
 pub(super) struct Reported {
-    /// For each client, the holder that blocked its last attempt.
-    holders: BTreeMap<u8, u8>,
+    /// For each client, the key that blocked its last attempt.
+    holders: BTreeMap<u8, TokenId>,
     /// Descriptions of failed attempts and extensions.
     failures: BTreeSet<String>,
 }
@@ -33,8 +34,10 @@ impl Reported {
         match bundle.topic {
             Topic::Attempt(token) => {
                 self.holders.remove(&token.client);
-                if let Some(holder) = narrator.refused_because_of(bundle, token) {
-                    self.holders.insert(token.client, holder);
+                let holder = narrator.refused_because_of(bundle, token);
+                let newest = holder.and_then(|holder| keys_met(narrator, bundle, holder).max());
+                if let Some(key) = newest {
+                    self.holders.insert(token.client, key);
                 }
                 if narrator.has_failed(bundle) {
                     self.failures.insert(narrator.attempt(bundle, token));
@@ -52,8 +55,8 @@ impl Reported {
         match bundle.topic {
             Topic::Attempt(token) => {
                 let holder = narrator.refused_because_of(bundle, token);
-                let known = self.holders.get(&token.client);
-                match holder.filter(|holder| known == Some(holder)) {
+                let known = self.holders.get(&token.client).map(|key| key.client);
+                match holder.filter(|holder| known == Some(*holder)) {
                     Some(holder) => Some(Repeat::Refused(holder)),
                     None if !narrator.has_failed(bundle) => None,
                     None => {
@@ -85,72 +88,119 @@ impl Reported {
         match again[..] {
             // A single extension keeps its own sentence, which shows the new deadline.
             [] | [Repeat::Extended] => None,
-            _ => Some((run.len(), summarize(narrator, run, &again))),
+            _ => Some((run.len(), self.summarize(narrator, run, &again))),
         }
+    }
+
+    fn summarize(&self, narrator: &Narrator<'_>, run: &[Bundle], again: &[Repeat]) -> String {
+        let having = |is_meant: fn(Repeat) -> bool| -> Vec<&Bundle> {
+            let meant = run.iter().zip(again).filter(|(_, again)| is_meant(**again));
+            meant.map(|(bundle, _)| bundle).collect()
+        };
+        let attempts = having(|again| matches!(again, Repeat::Refused(_) | Repeat::Failed));
+        let extended = having(|again| again == Repeat::Extended);
+        let failed = having(|again| again == Repeat::NotExtended);
+
+        let Some(last) = attempts.last() else {
+            let (who, s) = subject(&[&extended[..], &failed].concat());
+            let last = moment(run.last().map_or(Time::ZERO, |bundle| bundle.at));
+            return extensions(&who, s, (extended.len(), failed.len()), &last);
+        };
+
+        let (who, s) = subject(&attempts);
+        let verb = if s.is_empty() { "try" } else { "tries" };
+        let often = match attempts.len() {
+            1 => "again".to_owned(),
+            count => format!("{} more times until {}", number(count), moment(last.at)),
+        };
+
+        let holder = only_holder(again);
+        let obstacle = holder.and_then(|holder| self.obstacle(narrator, &attempts, holder));
+        let why = match &obstacle {
+            Some(obstacle) => format!(": {obstacle}"),
+            None => ", without success".to_owned(),
+        };
+        let mut text = format!("{who} {verb} {often}{why}");
+
+        if !extended.is_empty() {
+            let ((who, s), often) = (subject(&extended), times(extended.len()));
+            let is_holder = holder.is_some_and(|holder| client(holder).to_string() == who);
+            text += &match is_holder && obstacle.is_some() {
+                true => format!(" and extends it {often}"),
+                false => format!("; {who} extend{s} the lock {often}"),
+            };
+        }
+        if !failed.is_empty() {
+            let ((who, s), often) = (subject(&failed), times(failed.len()));
+            text += &format!("; {who} fail{s} to extend the lock {often}");
+        }
+        text
+    }
+
+    /// Says how `holder` blocks these attempts, unless that differs between them.
+    fn obstacle(
+        &self,
+        narrator: &Narrator<'_>,
+        attempts: &[&Bundle],
+        holder: u8,
+    ) -> Option<String> {
+        // The holder may have released its key and set another since the contender last tried.
+        let meets_old_key = |attempt: &Bundle| {
+            let known = actor(attempt).and_then(|contender| self.holders.get(&contender));
+            keys_met(narrator, attempt, holder).any(|key| Some(&key) <= known)
+        };
+        let is_old = meets_old_key(attempts[0]);
+        if attempts.iter().any(|one| meets_old_key(one) != is_old) {
+            return None;
+        }
+
+        let a = client(holder);
+        Some(match (is_old, narrator.holds_at(holder, attempts[0].at)) {
+            (true, true) => format!("{a} still holds the lock"),
+            (true, false) => format!("{a}'s key still exists"),
+            (false, true) => format!("{a} holds the lock again"),
+            (false, false) => format!("a new attempt by {a} gets there first"),
+        })
     }
 }
 
-fn summarize(narrator: &Narrator<'_>, run: &[Bundle], again: &[Repeat]) -> String {
-    let last = moment(run.last().map_or(Time::ZERO, |bundle| bundle.at));
-    let mut contenders = BTreeSet::new();
-    let mut holders = BTreeSet::new();
-    let mut extenders = BTreeSet::new();
-    let mut has_other_failure = false;
-    for (bundle, again) in run.iter().zip(again) {
-        match (bundle.topic, again) {
-            (Topic::Attempt(token), again) => {
-                contenders.insert(client(token.client));
-                match again {
-                    Repeat::Refused(holder) => _ = holders.insert(*holder),
-                    _ => has_other_failure = true,
-                }
-            }
-            (Topic::Extension(token), _) => _ = extenders.insert(client(token.client)),
-            _ => {}
-        }
+/// The holder that blocked every attempt of a run, if there is one.
+fn only_holder(run: &[Repeat]) -> Option<u8> {
+    let mut holders = run.iter().filter_map(|again| match again {
+        Repeat::Refused(holder) => Some(Some(*holder)),
+        Repeat::Failed => Some(None),
+        Repeat::Extended | Repeat::NotExtended => None,
+    });
+    let first = holders.next()?;
+
+    first.filter(|_| holders.all(|other| other == first))
+}
+
+/// The keys of `holder` that denied this attempt.
+fn keys_met<'a>(
+    narrator: &'a Narrator<'_>,
+    attempt: &'a Bundle,
+    holder: u8,
+) -> impl Iterator<Item = TokenId> {
+    let requests = narrator.exchanges(attempt, RequestKind::Set);
+    let keys = requests.filter_map(|request| request.holder);
+    keys.filter(move |key| key.client == holder)
+}
+
+/// The client that makes an attempt or an extension.
+fn actor(bundle: &Bundle) -> Option<u8> {
+    match bundle.topic {
+        Topic::Attempt(token) | Topic::Extension(token) => Some(token.client),
+        _ => None,
     }
-    let count = |kind: Repeat| again.iter().filter(|other| **other == kind).count();
-    let (extended, failed) = (count(Repeat::Extended), count(Repeat::NotExtended));
-    let tries = again.len() - extended - failed;
-    let s = if extenders.len() == 1 { "s" } else { "" };
-    if tries == 0 {
-        return extensions(&list(&extenders), s, (extended, failed), &last);
-    }
-    let (who, verb) = (
-        list(&contenders),
-        if contenders.len() == 1 {
-            "tries"
-        } else {
-            "try"
-        },
-    );
-    let often = match tries {
-        1 => "again".to_owned(),
-        _ => format!("{} more times until {last}", number(tries)),
-    };
-    let holder = holders
-        .first()
-        .filter(|_| !has_other_failure && holders.len() == 1);
-    let why = match holder {
-        Some(holder) if narrator.holds_at(*holder, run[0].at) => {
-            format!(": {} still holds the lock", client(*holder))
-        }
-        Some(holder) => format!(": {}'s key still exists", client(*holder)),
-        None => ", without success".to_owned(),
-    };
-    let own = extenders
-        .iter()
-        .eq(holder.map(|holder| client(*holder)).iter());
-    let also = match (extended, own) {
-        (0, _) => String::new(),
-        (_, true) => format!(" and extends it {}", times(extended)),
-        (_, false) => format!(
-            "; {} extend{s} the lock {}",
-            list(&extenders),
-            times(extended)
-        ),
-    };
-    format!("{who} {verb} {often}{why}{also}")
+}
+
+/// The clients that act in these bundles, and the ending of their verb.
+fn subject(bundles: &[&Bundle]) -> (String, &'static str) {
+    let actors: BTreeSet<u8> = bundles.iter().filter_map(|bundle| actor(bundle)).collect();
+    let s = if actors.len() == 1 { "s" } else { "" };
+
+    (list(actors.into_iter().map(client)), s)
 }
 
 /// Summarizes a sequence that contains only extensions. `s` is the ending of its verbs.

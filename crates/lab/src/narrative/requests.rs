@@ -1,11 +1,12 @@
-//! Describes acquire attempts, releases and delayed requests.
+//! Describes acquire attempts and releases.
 
 use super::exchange::Exchange;
 use super::grouping::{Bundle, late_threshold};
 use super::narrator::Narrator;
-use super::sentence::{client, master, moment};
-use super::spans::KeyInterval;
-use crate::history::{Effect, Event, EventKind, Message, RequestKind, TokenId};
+use super::sentence::client;
+use super::spans::FaultInterval;
+use crate::history::{Effect, Event, EventKind, RequestKind, TokenId};
+use crate::plan::FaultKind;
 use crate::time::Time;
 use quorumlock::quorum::{AcquireOutcome, quorum_of};
 
@@ -15,6 +16,8 @@ enum Vote {
     Granted,
     /// Granted, but the reply did not arrive in time.
     GrantedLate,
+    /// Granted to a client that crashed before it had the reply.
+    GrantedToCrashed(u8),
     /// Granted by a master whose fencing counter has not been restored.
     Uncounted,
     /// Denied, with the key's owner if known.
@@ -27,6 +30,8 @@ enum Vote {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Deletion {
     Deleted,
+    /// The client is taken off the list of readers, and any others stay.
+    RemovedReader,
     DeletedAnothers(u8),
     Missing,
     /// The key stays, because it has another owner.
@@ -35,7 +40,7 @@ enum Deletion {
 }
 
 /// Masters grouped by result.
-type ByResult<T> = Vec<(T, Vec<u8>)>;
+pub(super) type ByResult<T> = Vec<(T, Vec<u8>)>;
 
 impl Narrator<'_> {
     pub(super) fn attempt(&self, bundle: &Bundle, token: TokenId) -> String {
@@ -137,12 +142,20 @@ impl Narrator<'_> {
             _ => is_heard(grant),
         };
 
+        let is_crash = |interval: &FaultInterval| {
+            self.fault_kind(interval.fault) == Some(FaultKind::Crash(token.client))
+        };
+        let has_crashed = decided.is_none() && self.fault_intervals.iter().any(is_crash);
+
         let vote = |exchange: &Exchange| {
             let heard = is_heard(exchange);
             match exchange.done {
                 Some((at, _)) if at > bundle.until => Vote::Silent,
                 Some((_, Effect::Yes)) if self.is_unrestored(exchange) => Vote::Uncounted,
                 Some((_, Effect::Yes)) if is_timely(exchange) => Vote::Granted,
+                Some((_, Effect::Yes)) if has_crashed && exchange.heard.is_none() => {
+                    Vote::GrantedToCrashed(token.client)
+                }
                 Some((_, Effect::Yes)) => Vote::GrantedLate,
                 Some((_, Effect::Full)) if heard => Vote::Full,
                 Some(_) if heard => Vote::Denied(exchange.holder.map(|holder| holder.client)),
@@ -188,6 +201,7 @@ impl Narrator<'_> {
         }
         let deletion = |exchange: &Exchange| match exchange.done {
             Some((at, _)) if at > bundle.until => Deletion::Silent,
+            Some((_, Effect::Yes)) if exchange.removes_reader => Deletion::RemovedReader,
             Some((_, Effect::Yes)) => Deletion::Deleted,
             Some((_, Effect::ToAnother(other))) => Deletion::DeletedAnothers(other.client),
             Some((_, Effect::Missing)) => Deletion::Missing,
@@ -222,6 +236,7 @@ impl Narrator<'_> {
         let is_all = masters.len() > 1 && masters.len() == self.plan.setting.masters;
         match deletion {
             Deletion::Deleted => format!("{who} delete{s} the key"),
+            Deletion::RemovedReader => format!("{who} remove{s} it from the readers"),
             Deletion::DeletedAnothers(other) => {
                 format!("{who} delete{s} {}'s key", client(other))
             }
@@ -231,61 +246,6 @@ impl Narrator<'_> {
             Deletion::Kept(None) => format!("{who} keep{s} another client's key"),
             Deletion::Silent if is_all => "no master replies".to_owned(),
             Deletion::Silent => format!("{who} {does} not reply"),
-        }
-    }
-
-    pub(super) fn late(&self, bundle: &Bundle, who: u8) -> String {
-        let exchanges = || bundle.exchanges.iter().map(|index| &self.exchanges[*index]);
-        let masters_of = |is_meant: &dyn Fn(&Exchange) -> bool| {
-            let meant = exchanges().filter(|exchange| is_meant(exchange));
-            self.masters(meant.map(|exchange| exchange.message.master).collect())
-        };
-        let is_delayed = |exchange: &Exchange| exchange.sent.is_some_and(|sent| sent < bundle.at);
-        let is_delete = |exchange: &Exchange| {
-            matches!(
-                exchange.message.kind,
-                RequestKind::Undo | RequestKind::Release
-            )
-        };
-
-        let a = client(who);
-        let sent = exchanges().filter_map(|exchange| exchange.sent).min();
-        let text = match sent {
-            Some(sent) if sent < bundle.at => {
-                let (sent, masters) = (moment(sent), masters_of(&is_delayed));
-                format!("A request that {a} sent at {sent} reaches {masters} late")
-            }
-            _ if exchanges().any(is_delete) => {
-                format!(
-                    "{a} retries deleting its old key on {}",
-                    masters_of(&is_delete)
-                )
-            }
-            _ => format!("{a} sends a further request to {}", masters_of(&|_| true)),
-        };
-
-        let foreign_deletes =
-            exchanges().filter(|exchange| matches!(exchange.done, Some((_, Effect::ToAnother(_)))));
-        let foreign_deletes = foreign_deletes.map(|exchange| {
-            let (m, effect) = (master(exchange.message.master), exchange.describe_effect());
-            format!(". {m} {effect}")
-        });
-        let foreign_deletes: String = foreign_deletes.collect();
-        let is_stored = |key: &&KeyInterval| key.from <= bundle.until && bundle.until < key.until;
-        let stored: Vec<&KeyInterval> = self.keys.iter().filter(is_stored).collect();
-        let leaves_key = |exchange: &&Exchange| {
-            let Message { token, master, .. } = exchange.message;
-            let mut keys = stored.iter();
-            exchange.until.is_some() && keys.any(|key| (key.holder, key.master) == (token, master))
-        };
-        let left = exchanges().filter(leaves_key);
-        let left: Vec<u8> = left.map(|exchange| exchange.message.master).collect();
-        match left.is_empty() {
-            true => format!("{text}, leaving no key{foreign_deletes}"),
-            false => format!(
-                "{text}, leaving a key on {}{foreign_deletes}",
-                self.masters(left)
-            ),
         }
     }
 }
@@ -307,6 +267,10 @@ fn result(narrator: &Narrator<'_>, votes: &ByResult<Vote>) -> String {
             Vote::GrantedLate => {
                 format!("{who} grant{s} it, but the reply does not arrive in time")
             }
+            Vote::GrantedToCrashed(of) => {
+                let a = client(*of);
+                format!("{who} grant{s} it, but {a} crashes before the reply arrives")
+            }
             Vote::Uncounted => {
                 format!("{who} grant{s} it, but cannot vote until the fencing counter is restored")
             }
@@ -322,7 +286,9 @@ fn result(narrator: &Narrator<'_>, votes: &ByResult<Vote>) -> String {
 }
 
 /// Groups masters by result, in display order.
-fn group_by_result<T: Ord + Copy>(results: impl Iterator<Item = (T, u8)>) -> ByResult<T> {
+pub(super) fn group_by_result<T: Ord + Copy>(
+    results: impl Iterator<Item = (T, u8)>,
+) -> ByResult<T> {
     let mut groups: ByResult<T> = Vec::new();
     for (effect, master) in results {
         match groups.iter_mut().find(|(other, _)| *other == effect) {

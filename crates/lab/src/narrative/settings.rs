@@ -128,23 +128,20 @@ pub fn details(plan: &Plan) -> Vec<Sentence> {
             None => faults.push((*when, vec![*fault_kind])),
         }
     }
-    let faults = faults.iter().map(|(when, kinds)| {
-        format!(
-            "fault: {}",
-            fault_clause(kinds, *when, plan.setting.masters)
-        )
-    });
+    let faults = faults
+        .iter()
+        .map(|(when, kinds)| format!("fault: {}", fault_clause(plan, kinds, *when)));
     let lines: Vec<String> = clients.chain(faults).collect();
     lines.iter().map(|line| Sentence::read(line)).collect()
 }
 
-/// Simultaneous faults of one kind and their trigger. `masters` is the total number of masters.
-pub(crate) fn describe_fault(kinds: &[FaultKind], when: Trigger, masters: usize) -> Sentence {
-    Sentence::read(&fault_clause(kinds, when, masters))
+/// Simultaneous faults of one kind and their trigger.
+pub(crate) fn describe_fault(plan: &Plan, kinds: &[FaultKind], when: Trigger) -> Sentence {
+    Sentence::read(&fault_clause(plan, kinds, when))
 }
 
-fn fault_clause(kinds: &[FaultKind], when: Trigger, masters: usize) -> String {
-    let injected = fault::injection(kinds, masters);
+fn fault_clause(plan: &Plan, kinds: &[FaultKind], when: Trigger) -> String {
+    let injected = fault::injection(plan, kinds);
     format!("{}, {}", uncapitalize(&injected), trigger(when))
 }
 

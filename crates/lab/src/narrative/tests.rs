@@ -334,7 +334,7 @@ fn a_late_request_leaves_a_key_only_where_it_arrived() {
         .find(|line| line.contains(" late, "));
     let late = late.expect("a request is late");
     assert!(
-        late.ends_with("reaches M3 late, leaving a key on M3"),
+        late.ends_with("from 20 ms to 437 ms reach M3 late, leaving a key on M3"),
         "{trace}"
     );
 }

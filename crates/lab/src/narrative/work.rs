@@ -5,7 +5,7 @@ use super::narrator::Narrator;
 use super::sentence::{client, moment, span};
 use super::spans::checked_fence;
 use crate::history::{Answer, Event, EventKind, History, TokenId};
-use crate::plan::{FaultKind, LockModel};
+use crate::plan::{FaultKind, Flaw, LockModel};
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -112,6 +112,9 @@ impl Narrator<'_> {
         };
         match answer {
             Answer::Accepted => "finds no record of the period, and starts the job",
+            Answer::Again if writes(before) && self.model.flaw == Some(Flaw::NoRecord) => {
+                "is done, but the masters keep no record of the period"
+            }
             Answer::Again if writes(before) => "has recorded the period on a quorum",
             Answer::Again => "finds the period's record, and skips the job",
             Answer::Stale if writes(after) => {

@@ -154,7 +154,7 @@ impl<'a> Variations<'a> {
         for (index, fault) in varied.faults.iter().enumerate() {
             if kept.get(index) != Some(fault) {
                 let kinds: Vec<_> = fault.expand().iter().map(|one| one.strike).collect();
-                found.push(describe_fault(&kinds, fault.when, varied.setting.masters).to_string());
+                found.push(describe_fault(&varied.plan(), &kinds, fault.when).to_string());
             }
         }
         for (index, (old, new)) in (0..).zip(self.file.clients.iter().zip(&varied.clients)) {
