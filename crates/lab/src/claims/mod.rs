@@ -180,6 +180,17 @@ impl Findings {
         reason.map(Reason::text)
     }
 
+    /// Whether the run has a bearing on `claim`: it broke or threatened it, or ended too early to tell.
+    ///
+    /// A run whose clients all finish has none on a claim that nothing threatened, even if a
+    /// permanent outage keeps some requests on their way until the time limit.
+    pub fn bears_on(&self, claim: Claim) -> bool {
+        let is_threatened = self.tested & (1 << claim as usize) != 0;
+        let is_undecided = self.undecided().is_some() && self.why_unknown(claim).is_some();
+
+        is_threatened || is_undecided || self.broken(claim).is_some()
+    }
+
     /// Whether a limit stopped the run before all clients were done.
     pub fn is_cut_short(&self) -> bool {
         matches!(

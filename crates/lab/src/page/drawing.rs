@@ -8,7 +8,7 @@ use super::scale::{Fraction, Scale};
 use super::tone;
 use crate::history::{Effect, EventKind, History, RequestKind};
 use crate::narrative::{
-    Exchange, FaultInterval, HoldInterval, KeyInterval, Narrative, Quarantine, Step, Who,
+    Exchange, FaultInterval, HoldInterval, KeyInterval, Narrative, Quarantine, Step, Who, as_links,
     drifting_clocks, exact, is_alike, label, moment, rate, targets_of,
 };
 use crate::plan::{FaultKind, LockModel, LockStrategy, Plan};
@@ -289,6 +289,9 @@ impl Drawing<'_> {
                     vote(exchange, effect),
                     Who::Client(exchange.message.token.client),
                 );
+                if bar.kind == "raise" {
+                    bar.text = "raise".to_owned();
+                }
                 bar.tooltip = exchange.sentence().to_string();
                 bar.step = step;
                 bar.appears = self.reveal.event_at(done, |event| {
@@ -300,18 +303,51 @@ impl Drawing<'_> {
         let is_own =
             |clients: &[u8], masters: &[u8]| masters.contains(&master) && clients.is_empty();
         self.add_troubles(&mut bars, is_own, who);
-        // The client's lane has the label of a network fault. Here it is a strip behind the requests.
         let is_link =
             |clients: &[u8], masters: &[u8]| masters.contains(&master) && !clients.is_empty();
         let links = self
             .fault_groups(is_link)
             .into_iter()
-            .map(|(interval, kinds)| Bar {
-                kind: "trouble link",
-                text: String::new(),
-                ..self.fault_bar(interval, &kinds, who)
+            .flat_map(|(interval, kinds)| {
+                let strips = kinds.into_iter();
+                strips.filter_map(move |kind| self.link_strip(interval, kind, who))
             });
         links.chain(bars).collect()
+    }
+
+    /// A strip behind a master's requests, for the fault of one link. The client's lane has its label.
+    ///
+    /// It covers only the time from that client's first request to its last reply. Otherwise a master
+    /// would look faulty while the clients that use it can reach it.
+    fn link_strip(&self, interval: FaultInterval, kind: FaultKind, who: Who) -> Option<Bar> {
+        let (clients, _) = targets_of(kind);
+        let requests = self.narrative.exchanges.iter();
+        let times = requests
+            .filter(|request| clients.contains(&request.message.token.client))
+            .flat_map(|request| [request.sent, request.heard])
+            .flatten();
+        let from = times.clone().min()?.max(interval.from);
+        let until = times.max()?.min(interval.until);
+
+        let whole = self.fault_bar(interval, &[kind], who);
+        let ending = Ending {
+            step: self.reveal.time(until),
+            ..self.ending(interval.until)
+        };
+        (from <= until).then(|| Bar {
+            appears: whole.appears.max(self.first_request(&clients)),
+            tooltip: whole.tooltip,
+            ending: Some(ending),
+            ..self.bar(from, until, "trouble link", who)
+        })
+    }
+
+    /// The step in which one of these clients first sends a request.
+    fn first_request(&self, clients: &[u8]) -> usize {
+        let first = self.history.events.iter().position(|event| {
+            matches!(event.what, EventKind::Sent(request) if clients.contains(&request.token.client))
+        });
+        first.map_or(0, |event| self.reveal.event(event))
     }
 
     fn fault_bar(&self, interval: FaultInterval, kinds: &[FaultKind], who: Who) -> Bar {
@@ -409,15 +445,17 @@ impl Drawing<'_> {
         concerns: impl Fn(&[u8], &[u8]) -> bool,
     ) -> Vec<(FaultInterval, Vec<FaultKind>)> {
         let mut groups: Vec<(FaultInterval, Vec<FaultKind>)> = Vec::new();
-        for interval in &self.narrative.troubles {
+        let faults = self.narrative.troubles.iter().flat_map(|interval| {
             let fault = self.plan.faults.get(usize::from(interval.fault));
-            let fault_kind = fault.map(|fault| fault.strike).filter(|fault_kind| {
-                let (clients, masters) = targets_of(*fault_kind);
-                concerns(&clients, &masters)
-            });
-            let Some(fault_kind) = fault_kind else {
+            let kinds = fault.map_or(Vec::new(), |fault| as_links(self.plan, fault.strike));
+            kinds.into_iter().map(move |kind| (interval, kind))
+        });
+        for (interval, fault_kind) in faults {
+            let (clients, masters) = targets_of(fault_kind);
+            if !concerns(&clients, &masters) {
                 continue;
-            };
+            }
+
             let same = groups.iter_mut().find(|(other, kinds)| {
                 (other.from, other.until) == (interval.from, interval.until)
                     && is_alike(kinds[0], fault_kind)
@@ -474,13 +512,10 @@ impl Drawing<'_> {
 fn vote(exchange: &Exchange, effect: Effect) -> &'static str {
     match (exchange.message.kind, effect) {
         (
-            RequestKind::Admit
-            | RequestKind::Listen
-            | RequestKind::Count
-            | RequestKind::Spread
-            | RequestKind::Raise,
+            RequestKind::Admit | RequestKind::Listen | RequestKind::Count | RequestKind::Spread,
             _,
         ) => "dot quiet",
+        (RequestKind::Raise, Effect::Yes) => "raise",
         (_, Effect::Yes) => "dot yes",
         (_, Effect::ToAnother(_)) => "dot wrong",
         _ => "dot no",
@@ -491,6 +526,7 @@ fn height_of(kind: &str) -> u64 {
     match kind {
         "trouble" | "trouble quarantine" | "key" | "check" => FAULT,
         "counter" => COUNTER,
+        "raise" => DOTS,
         _ if kind.starts_with("dot") => DOTS,
         _ => MAIN,
     }

@@ -5,7 +5,7 @@ use super::drawing::{Arrow, Lane};
 use std::collections::BTreeSet;
 
 /// Each item's CSS classes and meaning.
-const ITEMS: [(&str, &str); 20] = [
+const ITEMS: [(&str, &str); 22] = [
     ("wins", "attempt"),
     ("tries", "failed attempt"),
     ("holds", "relies on the lock"),
@@ -16,11 +16,13 @@ const ITEMS: [(&str, &str); 20] = [
     ("counter", "fencing counter (→: raised)"),
     ("dot yes", "request succeeds"),
     ("dot no", "request is refused"),
+    ("raise", "second round raises the counter"),
     ("dot quiet", "bookkeeping request"),
     ("dot wrong", "request changes another's key"),
     ("request", "request"),
     ("reply", "reply"),
     ("trouble", "fault"),
+    ("trouble link", "faulty link to an active client"),
     ("trouble quarantine", "quarantine"),
     ("mark breaks", "violation"),
     ("mark", "conflicting step"),
@@ -40,7 +42,6 @@ pub(super) fn in_use(
     let item = |kind| match kind {
         "pays wrong" | "pays refused" => "pays",
         "holds fenced" => "holds",
-        "trouble link" => "trouble",
         "asks" | "lost" => "request",
         "answers" => "reply",
         "breaks" => "mark breaks",

@@ -107,6 +107,9 @@ pub const SCRIPT: &str = concat!(
 /// The style sheet of all pages.
 pub const STYLE: &str = include_str!("../../templates/style.css");
 
+/// The width in pixels that a hold needs to show its fencing token.
+const TOKEN_WIDTH: u64 = 56;
+
 /// Renders a run as a self-contained HTML page.
 pub fn page(of: &PageOf<'_>) -> String {
     let model = &of.findings.model;
@@ -119,7 +122,11 @@ pub fn page(of: &PageOf<'_>) -> String {
         .iter()
         .filter(|step| step.exchanges.len() > 2 && !step.aside);
     let busy: Vec<(Time, Time)> = busy.map(|step| (step.at, step.until)).collect();
-    let scale = Scale::new(moments(of, &narrative), &busy);
+    let mut scale = Scale::new(moments(of, &narrative), &busy);
+    for hold in narrative.beliefs.iter().filter(|hold| hold.fence != 0) {
+        scale.widen(hold.from, hold.until, TOKEN_WIDTH);
+    }
+
     let drawing = Drawing {
         plan: of.plan,
         model,
@@ -138,10 +145,9 @@ pub fn page(of: &PageOf<'_>) -> String {
     // The headline describes the first violation, which must therefore be an expected one.
     let leads = |(claim, _): &(Claim, _)| of.expected.contains(&(*claim, Verdict::Broken));
     let claims = Claim::ALL.map(|claim| (claim, of.findings.verdict(claim)));
-    let (untested, mut claims): (Vec<_>, Vec<_>) =
-        claims.into_iter().partition(|(claim, verdict)| {
-            *verdict == Verdict::Unknown && of.findings.why_unknown(*claim).is_none()
-        });
+    let (untested, mut claims): (Vec<_>, Vec<_>) = claims
+        .into_iter()
+        .partition(|(claim, _)| !of.findings.bears_on(*claim));
     claims.sort_by_key(|(_, verdict)| *verdict != Verdict::Broken);
     render(&Run {
         style: STYLE,
@@ -405,6 +411,33 @@ mod tests {
                 scenario.name
             );
         }
+    }
+
+    /// The markup of one participant's lane.
+    fn lane(scenario: &str, who: &str) -> String {
+        let file = crate::scenario::file(scenario).unwrap();
+        let page = file.page(&file.run(), "");
+        let (_, lane) = page.split_once(&format!("data-who=\"{who}\"")).unwrap();
+
+        lane.split("</div>").next().unwrap().to_owned()
+    }
+
+    #[test]
+    fn a_partition_marks_the_masters_that_the_clients_cannot_reach() {
+        for (scenario, reachable, label) in [
+            ("minority-cut", 3, "cut off from M4 and M5"),
+            ("majority-cut", 2, "cut off from M3, M4 and M5"),
+        ] {
+            assert!(lane(scenario, "a").contains(label), "{scenario}");
+            for master in 1..=5 {
+                let is_marked = lane(scenario, &format!("M{master}")).contains("trouble");
+                assert_eq!(is_marked, master > reachable, "{scenario}: M{master}");
+            }
+        }
+
+        // Here a is on the other side, but has finished.
+        assert!(lane("fencing-counter-lost", "M1").contains("cut off from b"));
+        assert!(!lane("fencing-counter-lost", "M3").contains("trouble link"));
     }
 
     #[test]

@@ -43,6 +43,25 @@ impl Scale {
         Self { knots }
     }
 
+    /// Makes the interval between two of the scale's moments at least this many pixels wide.
+    pub(super) fn widen(&mut self, from: Time, until: Time, pixels: u64) {
+        let knot = |time: Time| {
+            let next = self
+                .knots
+                .partition_point(|(moment, _)| *moment <= time.as_nanos());
+            next.saturating_sub(1)
+        };
+        let (first, last) = (knot(from), knot(until));
+        if first >= last {
+            return;
+        }
+
+        let missing = pixels.saturating_sub(self.knots[last].1 - self.knots[first].1);
+        for (_, position) in &mut self.knots[last..] {
+            *position += missing;
+        }
+    }
+
     /// The minimum width in pixels.
     pub(super) fn width(&self) -> u64 {
         self.knots

@@ -24,6 +24,21 @@ fn pages_are_readable_on_every_screen_and_can_be_walked_through() {
     check_pages(&RUNS, &[PHONE, DESKTOP, DARK]);
 }
 
+#[test]
+#[ignore = "needs chromium"]
+fn a_repeated_token_is_labelled_although_its_hold_is_short() {
+    let mut browser = Browser::start(&browser::find().expect("chromium is in PATH"));
+    let file = write("fencing-counter-lost", &run("fencing-counter-lost"));
+
+    for device in [PHONE, DESKTOP] {
+        browser.open(&file, device);
+        photograph(&mut browser, &file, device);
+
+        let label = browser.ask("document.querySelector('[data-who=b] .holds').innerText");
+        assert_eq!(label, "token 1", "on {}", device.name);
+    }
+}
+
 fn check_pages(runs: &[(&str, &str)], devices: &[Device]) {
     let program = browser::find().expect("chromium is in PATH");
     let mut browser = Browser::start(&program);

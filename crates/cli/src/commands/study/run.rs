@@ -171,6 +171,9 @@ pub(super) fn format_report(
         line(&mut text, &messages(&narrative));
     }
     for (claim, expected) in reported(&scenario.expected, &outcome.findings) {
+        if expected.is_none() && !outcome.findings.bears_on(claim) {
+            continue;
+        }
         let actual = outcome.findings.verdict(claim);
         let note = match expected {
             Some(expected) if expected == actual => " (as expected)",
