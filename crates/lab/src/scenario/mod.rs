@@ -161,4 +161,6 @@ pub fn find(name: &str) -> Option<&'static Scenario> {
 }
 
 #[cfg(test)]
+mod story_tests;
+#[cfg(test)]
 mod tests;

@@ -26,7 +26,7 @@ const LESSONS: [Lesson; 18] = [
         ("a gets three votes of five", "a asks all five masters for the lock: M1, M2 and M3 grant it; M4 and M5 have granted it to b"),
         ("and holds the lock", "a acquires the lock"),
         ("b gets two", "b asks all five masters for the lock: M4 and M5 grant it"),
-        ("tries again", "b tries"),
+        ("keeps trying", "b tries again: a still holds the lock"),
     ] },
     Lesson { name: "majorities", verdict: UPHELD, caption: "M4 and M5 grant it; M3 has granted it to a", facts: &[
         ("a reaches only M1, M2 and M3", "a is cut off from M4 and M5"),
@@ -105,6 +105,7 @@ const LESSONS: [Lesson; 18] = [
     ] },
     Lesson { name: "tokens", verdict: UPHELD, caption: "c acquires the lock with fencing token 3", facts: &[
         ("b got 2, 1 and 1, took 2, and raised M4 and M5", "M3, M4 and M5 count 2, 1 and 1, so b takes 2 and raises M4 and M5"),
+        ("three different payments", "c finds its lock still valid and charges the account for payment 3"),
         ("c gets 2, 2 and 3", "M1, M2 and M4 count 2, 2 and 3"),
         ("takes token 3", "c acquires the lock with fencing token 3"),
     ] },
@@ -112,12 +113,13 @@ const LESSONS: [Lesson; 18] = [
         ("only when they write", "fence-reads = false"),
         ("it accepts token 1", "a charges the account for the payment."),
         (r#"b has already read "unpaid""#, "b reads the status of the payment without presenting its token: unpaid"),
+        ("the earlier write of a", "a charges the account for the payment."),
         ("charges it again", "b finds its lock still valid and charges the account for the payment again"),
     ] },
 ];
 
 /// A lesson, an item of its timeline, and the label that it must have.
-const PICTURES: [(&str, &str, &str); 8] = [
+const PICTURES: [(&str, &str, &str); 10] = [
     ("a2-remedy", "[data-who=M3] .quarantine", "quarantine"),
     (
         "a3-remedy",
@@ -129,6 +131,8 @@ const PICTURES: [(&str, &str, &str); 8] = [
     ("a6-remedy", ".account .pays.c1:not(.reads)", "token 2"),
     ("a6-remedy", "[data-who=b] .holds", "token 2"),
     ("a6-remedy", ".account .refused", "token 1"),
+    ("tokens", "[data-who=M4] .raise.c1", "raise"),
+    ("tokens", "[data-who=M1] .raise.c2", "raise"),
     ("a6-reads", ".account .reads.c1", "no token"),
 ];
 

@@ -30,7 +30,7 @@ const LESSONS = [
     opens: "b rolls back",
     setup: `Both clients ask at once, and some requests are delayed. The first to arrive wins on each master.`,
     outcome: `${A} gets three votes of five, and holds the lock.`,
-    conclusion: `${B} gets two. It <dfn>rolls back</dfn>: it deletes its keys from M4 and M5, and tries again after a random pause.`,
+    conclusion: `${B} gets two. It <dfn>rolls back</dfn>: it deletes its keys from M4 and M5, and keeps trying until ${A} releases the lock.`,
   },
   {
     name: "majorities",
@@ -187,8 +187,8 @@ const LESSONS = [
     scenario: "fencing-counters",
     opens: "c acquires",
     stopsBefore: "c asks",
-    setup: `A master adds one to its <dfn>counter</dfn> with each grant. The client takes the highest count, and <dfn>raises</dfn> the lower
-      ones to it: ${B} got 2, 1 and 1, took 2, and raised M4 and M5.`,
+    setup: `Three clients make three different payments. Each grant adds one to a master's <dfn>counter</dfn>. The client takes the highest
+      count, and <dfn>raises</dfn> the lower ones: ${B} got 2, 1 and 1, took 2, and raised M4 and M5.`,
     question: `${C} reaches only M1, M2 and M4. What do they count, and which token does it get?`,
     outcome: `${C} gets 2, 2 and 3, and takes token 3.`,
     conclusion: `Had ${B} not raised M4, token 2 would repeat. Tokens also
@@ -204,6 +204,6 @@ const LESSONS = [
     question: `${B} has token 2. Does the account reject the write of ${A}, with token 1?`,
     outcome: `The account has not seen token 2, so it accepts token 1. ${B} has already read "unpaid", and charges it again.`,
     conclusion: `In short: safety rests on A1 to A6. Present the token before you read, and
-      <a href="#scenario=payment-fenced-writes&amp;set=fence-reads=on">this write is rejected</a>.`,
+      <a href="#scenario=payment-fenced-writes&amp;set=fence-reads=on">the earlier write of ${A} is rejected</a>.`,
   },
 ];
