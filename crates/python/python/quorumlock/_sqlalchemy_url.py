@@ -11,7 +11,7 @@ _MASKED = re.compile(r"postgres(ql)?://[^:/@]*:\*\*\*@")
 
 def refuse_object(master: object) -> None:
     """It is a tuple, so it would otherwise be read as a list of masters."""
-    if not isinstance(master, str) and hasattr(master, "render_as_string"):
+    if isinstance(master, tuple) and hasattr(type(master), "render_as_string"):
         raise TypeError(f"a master must be a URL as str, not SQLAlchemy's URL; {_REMEDY}")
 
 
