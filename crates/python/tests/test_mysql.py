@@ -70,7 +70,7 @@ def test_barriers_refuse_it(memory, engine):
 def test_own_checks_reject_a_stale_holder_and_a_repeated_payment(memory, bank, engine):
     bank.execute(
         "ALTER TABLE accounts ADD fence bigint DEFAULT 0, ADD token text",
-        "CREATE TABLE payments (name varchar(40) UNIQUE)",
+        "CREATE TABLE payments (name varbinary(40) UNIQUE)",
     )
 
     def pay(held, payment):
@@ -91,7 +91,7 @@ def test_own_checks_reject_a_stale_holder_and_a_repeated_payment(memory, bank, e
     with lock as later:
         with pytest.raises(sqlalchemy.exc.IntegrityError):
             pay(later, "first")
-        assert pay(later, "second") == "paid"
+        assert pay(later, "FIRST") == "paid"  # Another key.
 
     assert pay(earlier, "third") == "stale"
     assert bank.total() == 2

@@ -16,7 +16,7 @@ from test_recipes import snippet
 RECIPE = snippet("def send_invoice")
 # As the manual advises for a backlog. Its retries are hastened, and counted.
 BACKLOG_RECIPE = (
-    RECIPE.replace("retry_backoff=True", "max_retries=None, default_retry_delay=0.1")
+    RECIPE.replace("retry_backoff=", "max_retries=None, retry_backoff_max=1, retry_backoff=")
     .replace("wait=60", "wait=0")
     .replace("send_invoice", "backlogged")
 )

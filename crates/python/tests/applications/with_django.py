@@ -130,6 +130,7 @@ def choose_view():
 
 
 def before_waiting():
+    assert not connections["default"].in_atomic_block
     if POOL == "pool_closed":  # As the manual advises.
         connections.close_all()
     record_arrival()
