@@ -4,15 +4,34 @@
 //! that hash to each. A *note* records that one counter was restored (see `restore.rs`).
 //!
 //! Every step of the migration preserves the invariants of `master::counters`, so it can be
-//! interrupted anywhere, repeated, and run beside clients.
+//! interrupted anywhere, repeated, and run beside clients. It deletes the old counters, since giving
+//! each an expiry would first take half as much memory again.
 
 use super::repair::Repairs;
 use crate::answer::Answer;
 use crate::engine::client::Replay;
-use crate::master::commands::counters::{FLOORS, parse_counter, storage_of};
-use crate::master::commands::parse::into_result;
+use crate::master::commands::counters::{FLOORS, create_floors, move_into_floors, parse_counter};
+use crate::master::commands::parse::{self, into_result};
 use crate::master::commands::scan::Page;
-use crate::master::{Fault, FaultKind, Script, ask, floor_key};
+use crate::master::restart::marker::{info, number};
+use crate::master::{Fault, FaultKind, ask, floor_key};
+use crate::quorum::MAX_TIMEOUT;
+use futures_util::future::join_all;
+
+/// The bytes that creating the floors needs: about 300 kB for them, and a margin for requests.
+const ROOM_FOR_FLOORS: u64 = 1 << 20;
+/// Deleting this many counters frees more than the floors take, whatever their names.
+const COUNTERS_WORTH_THE_FLOORS: usize = 2 * FLOORS as usize;
+/// A divisor of [`FLOORS`]. One request for all would take more memory than they do.
+const FLOORS_PER_REQUEST: u32 = 512;
+
+/// How the migration of a master begins.
+#[derive(Clone, Copy)]
+enum FirstStep {
+    CreateFloors,
+    /// It is full, or nearly so. Deleting counters makes room for the floors.
+    FreeMemory,
+}
 
 impl Repairs {
     /// Reads one page of the counters and notes under `prefix`.
@@ -47,38 +66,101 @@ impl Repairs {
         Some(parse_counter(&floor.ok()?).ok()?.is_some())
     }
 
-    /// Migrates all masters, or none if one is down or lacks a permission.
+    /// Migrates all masters, or none if one is down, lacks a permission or would be filled.
     pub(crate) async fn bound_fences(&self) -> Vec<Answer> {
         let all = self.engine.core.all_masters();
-        let check = async |master| {
-            self.check_floors(master)?;
-            self.scan_fences(master, 0, &[]).await.map(drop)
-        };
-        let mut checks = self.engine.on_each(all, check).await;
-        if !checks.iter().all(Answer::is_granted) {
-            let unchanged = checks.iter_mut().filter(|check| check.is_granted());
-            unchanged.for_each(|check| *check = Answer::Unanswered);
-            return checks;
+        let steps = join_all(all.iter().map(|master| self.first_step(master))).await;
+        if steps.iter().any(Result::is_err) {
+            let faults = steps.into_iter().map(Result::err);
+            let answers = faults.map(|fault| fault.map_or(Answer::Unanswered, Answer::Failed));
+            return answers.collect();
         }
 
-        let bound = async |master| self.bound(master).await;
+        let bound = async |master: usize| self.bound(master, steps[master].clone()?).await;
         self.engine.on_each(all, bound).await
     }
 
-    async fn bound(&self, master: usize) -> Result<(), Fault> {
-        let engine = &self.engine;
-        let settings = &self.engine.core.settings;
-        // Counters expire only after the maximum TTL, since attempts under way still need them.
-        let ttl = settings.markers.config().longest_ttl;
-        let run = async |mut script: redis::Cmd| {
-            script.arg(ttl.as_millis().to_string());
-            engine.query(master, script).await
+    /// Checks, without a write, that `master` can be migrated.
+    async fn first_step(&self, master: usize) -> Result<FirstStep, Fault> {
+        self.check_floors(master)?;
+        self.scan_fences(master, 0, &[]).await?;
+
+        let Some(room) = self.room(master).await?.filter(|it| *it < ROOM_FOR_FLOORS) else {
+            return Ok(FirstStep::CreateFloors);
         };
 
-        // Create the floors first, so that no permanent counter appears behind the scan. The script
-        // takes a counter for each floor; `floor_key(FLOORS)` never exists, and so counts as zero.
-        let no_counters = (0..FLOORS).map(|_| floor_key(FLOORS));
-        run(Script::Bound.eval(no_counters.chain((0..FLOORS).map(floor_key)))).await?;
+        // The floors cannot fill a master that is full already, or that has them.
+        if room == 0
+            || self.is_bounded(master).await == Some(true)
+            || self.has_counters(master, COUNTERS_WORTH_THE_FLOORS).await?
+        {
+            return Ok(FirstStep::FreeMemory);
+        }
+
+        let detail = format!(
+            "the migration needs {} kB below maxmemory, and {} kB are left; the counters under this \
+             prefix are too few to make that room, so no master was changed",
+            ROOM_FOR_FLOORS >> 10,
+            room >> 10
+        );
+        Err(Fault::with_detail(FaultKind::OutOfMemory, detail))
+    }
+
+    /// The bytes that are left below `maxmemory`; `None` if the master reports no limit.
+    async fn room(&self, master: usize) -> Result<Option<u64>, Fault> {
+        let reply = match self.engine.query(master, info("memory")).await {
+            Err(fault) if fault.is_unsupported() => return Ok(None),
+            result => result?,
+        };
+
+        let memory = parse::text(&reply).unwrap_or_default();
+        let limit = number(memory, "maxmemory").filter(|limit| *limit > 0);
+        let used = number(memory, "used_memory");
+        Ok(limit
+            .zip(used)
+            .map(|(limit, used)| limit.saturating_sub(used)))
+    }
+
+    /// Whether `master` has at least `wanted` counters under this handle's prefix.
+    async fn has_counters(&self, master: usize, wanted: usize) -> Result<bool, Fault> {
+        let prefix = &self.engine.core.settings.prefix;
+        let mut found = 0;
+        let mut cursor = 0;
+        loop {
+            let page = self.scan_fences(master, cursor, prefix).await?;
+            found += page.locks.len();
+            cursor = page.cursor;
+            if found >= wanted || cursor == 0 {
+                return Ok(found >= wanted);
+            }
+        }
+    }
+
+    async fn bound(&self, master: usize, first: FirstStep) -> Result<(), Fault> {
+        if matches!(first, FirstStep::FreeMemory) {
+            self.clear_counters(master).await?;
+        }
+
+        // With all floors in place, no permanent counter appears behind the last scan. Floor 0 comes
+        // last, since it stands for all in `is_bounded`.
+        for request in (0..FLOORS / FLOORS_PER_REQUEST).rev() {
+            let start = request * FLOORS_PER_REQUEST;
+            let create = create_floors(start..start + FLOORS_PER_REQUEST);
+            self.engine.query(master, create).await?;
+        }
+
+        // An attempt that began earlier may fail if it loses its counter between its two rounds.
+        // That is safe, but a pause of two timeouts spares it.
+        let max_ttl = self.engine.core.settings.markers.config().longest_ttl;
+        tokio::time::sleep(max_ttl.min(2 * MAX_TIMEOUT)).await;
+
+        self.clear_counters(master).await
+    }
+
+    /// Moves the permanent counters of this handle's prefix into their floors.
+    async fn clear_counters(&self, master: usize) -> Result<(), Fault> {
+        let engine = &self.engine;
+        let prefix = &engine.core.settings.prefix;
 
         // Notes are obsolete on a master that is known to have all its counters.
         let needs_notes = match self.admission.readmission(master) {
@@ -88,8 +170,10 @@ impl Repairs {
 
         let mut cursor = 0;
         loop {
-            let page = self.scan_fences(master, cursor, &settings.prefix).await?;
-            run(Script::Bound.eval(storage_of(page.locks.iter().map(|key| &**key), true))).await?;
+            let page = self.scan_fences(master, cursor, prefix).await?;
+            if !page.locks.is_empty() {
+                engine.query(master, move_into_floors(&page.locks)).await?;
+            }
 
             let obsolete = page.notes.iter().filter(|_| !needs_notes);
             let deletes = obsolete.map(|key| ask(&[b"DEL", key])).collect();

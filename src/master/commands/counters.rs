@@ -17,9 +17,10 @@
 //! The `floors` arguments say whether the connection may access floors.
 
 use super::parse;
-use crate::master::{Fault, FaultKind, Keys, Script, counter_of, floor_key, note_of};
+use crate::master::{Fault, FaultKind, Key, Keys, Script, counter_of, floor_key, note_of};
 use crate::quorum::{Fence, Token};
 use redis::{Cmd, Value};
+use std::ops::Range;
 
 /// The number of floors, which is part of the stored format. With fewer, concurrent attempts on
 /// unrelated names would more often need a second round.
@@ -91,6 +92,24 @@ pub(crate) fn restore(
     );
     cmd.arg(admission).arg(bounded.then_some(NOTE_TTL_MS));
     cmd
+}
+
+/// Moves the permanent counters of `locks` into their floors.
+pub(crate) fn move_into_floors(locks: &[Key]) -> Cmd {
+    let storage = storage_of(locks.iter().map(|key| &**key), true);
+    Script::Bound.eval(storage.chain([absent_key()]))
+}
+
+/// Creates those of these floors that are missing.
+pub(crate) fn create_floors(indexes: Range<u32>) -> Cmd {
+    // The script takes a counter for each floor, and counts a missing one as zero.
+    let counters = indexes.clone().map(|_| absent_key());
+    Script::Bound.eval(counters.chain(indexes.map(floor_key)).chain([absent_key()]))
+}
+
+/// A key that never exists, and that a user with access to the floors may name.
+fn absent_key() -> Vec<u8> {
+    floor_key(FLOORS)
 }
 
 fn with_values(mut cmd: Cmd, values: impl Iterator<Item = u64>) -> Cmd {

@@ -104,9 +104,10 @@ scripts! {
     /// KEYS: counters, then notes. ARGV: values, then the admission that each note records. With a
     /// TTL for the notes after that, the first keys are floors, which are created even for zero.
     Restore = "restore",
-    /// KEYS: counters, then floors. ARGV: TTL. Moves each valid counter into its floor, which it
-    /// creates. PEXPIRE comes first: a server that is out of memory still accepts it, and lets a
-    /// script that has written finish.
+    /// KEYS: counters, then floors, then a key that does not exist. Raises each floor, which it creates,
+    /// to its counter if that is valid, and deletes the counter if it is permanent. A PEXPIRE of the
+    /// last key comes first: a server that is out of memory still accepts it, and lets a script that
+    /// has written finish. It runs no DEL, which on a server without a marker would suggest a flush.
     Bound = "bound",
     /// ARGV: a key. Returns 0 if the ACL is known to forbid setting it, without an ACL log entry.
     MaySet = "may_set",

@@ -144,15 +144,14 @@ pub(super) fn restore(store: &mut Store, call: &Call<'_>) -> Answer {
 
 /// `Script::Bound`: the migration to bounded storage, which moves counters into their floors.
 pub(super) fn bound(store: &mut Store, call: &Call<'_>) -> Answer {
-    // This script's first argument is a TTL, not a token.
-    let ttl = number_of(call.token())?.unsigned_abs();
     for (counter, floor) in call.key_pairs() {
         let value = non_negative(store, counter).map(Option::unwrap_or_default);
         if let Some(value) = value.ok().filter(|value| *value < largest_token()) {
-            let higher = Some(value) > store.number(floor)?;
-            store.expire_in(counter, ttl);
-            if higher {
+            if Some(value) > store.number(floor)? {
                 set(store, floor, value, None);
+            }
+            if store.ms_left(counter) == -1 {
+                store.expire_now(counter);
             }
         }
     }

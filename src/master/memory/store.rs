@@ -112,6 +112,11 @@ impl Store {
         entry.map(|entry| entry.until = Some(until)).is_some()
     }
 
+    /// `PEXPIRE key 0`, which the statistics do not count as a deleting command.
+    pub(super) fn expire_now(&mut self, key: &[u8]) {
+        self.entries.remove(key);
+    }
+
     /// `INCR`.
     pub(super) fn increment(&mut self, key: &[u8]) -> Result<i64, ErrorReply> {
         let next = self.number(key)?.unwrap_or_default().checked_add(1);

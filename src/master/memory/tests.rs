@@ -10,7 +10,7 @@ use super::super::{
     Subscriber, ask, period_record, primitive_for, raise, restore, spread,
 };
 use super::{Answer, Memory, wire};
-use crate::master::commands::counters::{acquire_floored, floor_of, storage_of};
+use crate::master::commands::counters::{acquire_floored, floor_of, move_into_floors};
 use crate::master::merge;
 use crate::quorum::{Fence, Kind, Moment, Readers, ServerTime, Token};
 use quorumlock_masters::{CommandError, Reply, Server, Wire};
@@ -81,12 +81,7 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
         22 => same(Script::RollCall.eval([name].iter())),
         21 => same(Script::Existing.eval(["a", "b"].iter())),
         17 | 18 => same(acquire_floored(&set, &token, ttl)),
-        19 | 20 => same(
-            Script::Bound
-                .eval(storage_of(set.iter().map(|key| &**key), true))
-                .arg(ttl)
-                .clone(),
-        ),
+        19 | 20 => same(move_into_floors(set.as_slice())),
         16 => same(period_record(
             name,
             crate::quorum::PeriodStart {

@@ -2,6 +2,6 @@
 
 pub(super) mod cause;
 pub(super) mod check;
-pub(super) mod marker;
+pub(crate) mod marker;
 pub(crate) mod repair;
 pub(crate) mod snapshot;
