@@ -62,6 +62,13 @@ pub fn period_record_of(key: &[u8]) -> Key {
     [b"quorumlock:done:", key].concat().into()
 }
 
+/// The lock whose data a repair copies from `stored`, if that is a counter or a period's record.
+pub fn repaired_lock_of(stored: &[u8]) -> Option<&[u8]> {
+    let of_counter = stored.strip_prefix(&*counter_of(&[]));
+    let lock = of_counter.or_else(|| stored.strip_prefix(&*period_record_of(&[])))?;
+    (!lock.starts_with(RESERVED_PREFIX)).then_some(lock)
+}
+
 /// The key of the queue for `key`.
 pub fn queue_of(key: &[u8]) -> Key {
     [b"quorumlock:queue:", key].concat().into()

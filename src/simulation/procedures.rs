@@ -77,6 +77,71 @@ fn a_change_of_the_list_without_restart_detection_keeps_tokens_and_periods() {
     });
 }
 
+/// One master becomes three, and then leaves. Each new one is admitted before the clients list it.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn admitted_masters_join_without_a_pause_and_get_tokens_and_periods() {
+    let plan = Plan {
+        masters: 1,
+        duration: 30_000,
+        procedure: Some(Procedure::ChangeList(vec![1, 2, 0])),
+        ..plan(vec![client(Fenced, 20, 100); 2], Vec::new())
+    };
+
+    passes_with(&plan, async |world| {
+        assert_eq!(token(visitor(world, &[0])).await, 1);
+        assert!(is_due(visitor(world, &[0])).await);
+
+        for added in [1, 2] {
+            let settings = Settings {
+                list: Vec::from_iter(0..=added),
+                ..world.current_settings()
+            };
+            let command = world.builder(plan.operator(), &settings);
+            let redlock = command.restarts(Restarts::Off).connect().await.unwrap();
+            redlock.admit_masters(&[added]).await.unwrap();
+
+            while world.current_settings().list != settings.list {
+                sleep(20).await;
+            }
+            let newcomer = visitor(world, &settings.list);
+            let lock = newcomer.lock("free").fenced().wait(span(200));
+            lock.acquire().await.unwrap().release().await.unwrap();
+        }
+
+        end_of_procedure(world).await;
+        assert_eq!(token(visitor(world, &[1, 2])).await, 2);
+        assert!(!is_due(visitor(world, &[1, 2])).await);
+    });
+}
+
+/// On full masters the migration comes before the repair, and so can meet a master that has lost data.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn tokens_grow_if_the_migration_precedes_the_repair() {
+    for migration_at in [1_200, 3_000, 8_000] {
+        let faults = vec![Fault(Restart(0, Data::Empty), 1_000, 1_100)];
+        let plan = Plan {
+            floors: true,
+            duration: 20_000,
+            ..plan(vec![client(Exclusive, 20, 100); 2], faults)
+        };
+
+        passes_with(&plan, async |world| {
+            let all = || visitor(world, &[0, 1, 2]);
+            let first = token(all()).await;
+
+            sleep_until(migration_at).await;
+            all().bound_fence_storage().await.unwrap();
+            let second = token(all()).await;
+
+            all().repair_masters().await.unwrap();
+            let third = token(visitor(world, &[0, 1])).await;
+            assert!(first < second && second < third && third < 100);
+        });
+    }
+}
+
 /// The running client notices the loss, but uses no fencing and so repairs nothing.
 #[test]
 fn tokens_jump_when_replicas_is_added_to_the_url_after_a_loss() {

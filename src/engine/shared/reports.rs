@@ -84,6 +84,8 @@ pub struct Diagnosis {
     pub replicated: bool,
     /// Whether it may have lost fencing counters, and has not been repaired since.
     pub needs_repair: bool,
+    /// Whether it was repaired for this handle's prefix, but not for any others that use it.
+    pub repaired_in_part: bool,
     /// Whether its fencing storage is bounded; `None` if this user cannot access the floors.
     pub bounded: Option<bool>,
     /// For a group with several replicas, whether this user can list and record its replication
@@ -103,6 +105,7 @@ impl Default for Diagnosis {
             was_admitted: false,
             replicated: false,
             needs_repair: false,
+            repaired_in_part: false,
             bounded: None,
             records_links: None,
             periods_from: None,

@@ -99,6 +99,7 @@ impl Maintenance {
 
         let voter = state.voter(master);
         let snapshot = state.snapshot(master);
+        let admitted = state.machine.admitted(master, Moment::MAX);
         let is_unconfirmed = voter.fault.as_ref().map(Fault::kind) == Some(FaultKind::Unconfirmed);
         let records_links = || match snapshot {
             Some(snapshot) => snapshot.report.replication.links.is_some(),
@@ -120,9 +121,11 @@ impl Maintenance {
                 Some(admission) => !self.repairs.is_repaired(master, &admission).await,
                 None => false,
             },
-            periods_from: self
-                .periods_from(master, state.machine.admitted(master, Moment::MAX))
-                .await,
+            repaired_in_part: match admitted.filter(|_| !is_unconfirmed) {
+                Some(marker) => self.repairs.is_repaired_in_part(master, marker).await,
+                None => false,
+            },
+            periods_from: self.periods_from(master, admitted).await,
             // Without its replicas, a further request would only wait for them again.
             bounded: match is_unconfirmed {
                 true => None,

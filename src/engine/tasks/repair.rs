@@ -11,11 +11,13 @@
 
 mod copy;
 mod jump;
+mod other_prefixes;
 mod periods;
 mod transfer;
 mod unmarked;
 
 use self::copy::Copier;
+use self::other_prefixes::Skip;
 use self::transfer::{Method, Transfer};
 use super::TaskContext;
 use super::admission::AdmissionDriver;
@@ -23,9 +25,9 @@ use crate::answer::Answer;
 use crate::engine::shared::{Core, Membership, until};
 use crate::master::commands::parse;
 use crate::master::commands::scan::Page;
-use crate::master::restart::repair::{Repaired, earlier_floor};
+use crate::master::restart::repair::{Repaired, admission_of, earlier_floor};
 use crate::master::{Fault, FaultKind, REPAIR_KEY, Reason, ask, swap, swapped};
-use crate::quorum::{CopyStage, Fence, Moment, RepairStep, RestartPolicy};
+use crate::quorum::{CopyStage, Fence, Marker, Moment, RepairStep, RestartPolicy, ServerTime};
 use crate::sys::clock;
 use futures_util::future::{join_all, select};
 use redis::{Cmd, Value};
@@ -56,6 +58,8 @@ pub(super) struct Repairs {
     complete: RefCell<BTreeMap<usize, Arc<str>>>,
     /// The highest clock floor in their records.
     pub(super) floor: Cell<Option<Fence>>,
+    /// Set until the end of an operator's repair, if that has left out other prefixes.
+    skipped: Cell<Option<Skip>>,
     enabled: Cell<bool>,
     pub(super) running: Cell<bool>,
     wake: Notify,
@@ -68,6 +72,7 @@ impl Repairs {
             admission: Rc::clone(admission),
             complete: RefCell::default(),
             floor: Cell::new(None),
+            skipped: Cell::new(None),
             enabled: Cell::new(false),
             running: Cell::new(false),
             wake: Notify::new(),
@@ -123,6 +128,19 @@ impl Repairs {
     pub(super) async fn is_repaired(&self, master: usize, admission: &Arc<str>) -> bool {
         let records = self.read_records(master).await;
         records.is_some_and(|records| self.handle_records(master, admission, &records)[1].is_some())
+    }
+
+    /// Whether the records of the master with this `marker` show a repair of this handle's prefix
+    /// that has left out the counters or the periods of any others.
+    pub(super) async fn is_repaired_in_part(&self, master: usize, marker: Marker) -> bool {
+        if !self.may_have_other_prefixes() || marker.since == ServerTime::ZERO {
+            return false;
+        }
+
+        let records = self.read_records(master).await.unwrap_or_default();
+        let [all, own] = self.handle_records(master, &admission_of(marker), &records);
+        let has_counters = [all.is_some(), own.is_some()];
+        [has_counters, self.has_periods(master, marker).await].contains(&[false, true])
     }
 
     /// Repairs masters in the background as their quarantines end. Never returns.
@@ -188,8 +206,15 @@ impl Repairs {
         must_fail.then_some(answers)
     }
 
-    /// Waits until no master is quarantined, repairs all of them, and gives each the highest counters.
+    /// Waits until no master is quarantined, repairs all of them, and gives each the highest counters
+    /// and records of periods.
     pub(crate) async fn repair_all(&self, accept_loss: bool) -> Vec<Answer> {
+        let answers = self.repair_each(accept_loss).await;
+        self.report_skipped(&answers).await;
+        answers
+    }
+
+    async fn repair_each(&self, accept_loss: bool) -> Vec<Answer> {
         let engine = &self.engine;
         let all = self.engine.core.all_masters();
 
@@ -204,6 +229,7 @@ impl Repairs {
         let repair = async |master| {
             let periods = self.repair_periods(master).await;
             while !self.repair(master, accept_loss).await? {}
+            self.repair_other_prefixes(master).await?;
             self.confirm_repair(master).await.and(periods)
         };
         let repaired = self.engine.on_each(all, repair).await;
@@ -211,11 +237,15 @@ impl Repairs {
             return repaired;
         }
 
-        // After a change of the master list, a token may be on fewer masters than a quorum, and no
-        // record shows that. Any quorum still includes one of them, so copy from the first quorum.
-        let copy_to_all = async |source| match source < self.engine.quorum_config.quorum() {
-            true => self.copy_counters_to_all(source).await,
-            false => Ok(()),
+        // After a change of the master list, a token or a period may be on fewer masters than a
+        // quorum, and no record shows that. Any quorum still includes one of them, so copy from the
+        // first quorum.
+        let copy_to_all = async |source| {
+            if source < self.engine.quorum_config.quorum() {
+                self.copy_counters_to_all(source).await?;
+                self.copy_periods_to_all(source).await?;
+            }
+            Ok(())
         };
         let copied = self.engine.on_each(all, copy_to_all).await;
         match copied.iter().all(Answer::is_granted) {
@@ -245,8 +275,19 @@ impl Repairs {
             Ok::<_, Fault>(())
         };
 
-        match copy(self.widest_scope()).await {
-            Err(fault) if fault.kind() == FaultKind::NoPermission => copy(Scope::OwnPrefix).await,
+        self.in_widest_allowed_scope(copy).await
+    }
+
+    /// Runs `work` for all prefixes or, if the ACL forbids that, for this handle's.
+    async fn in_widest_allowed_scope<T>(
+        &self,
+        work: impl AsyncFn(Scope) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        match work(self.widest_scope()).await {
+            Err(fault) if fault.kind() == FaultKind::NoPermission => {
+                self.record_skip(Skip::Forbidden);
+                work(Scope::OwnPrefix).await
+            }
             result => result,
         }
     }

@@ -19,16 +19,18 @@ pub(crate) fn witness_record(marker: Marker, since: ServerTime) -> Vec<u8> {
     format!("{};since {}", admission_of(marker), since.as_millis()).into()
 }
 
+/// The time in a witness record, if that was written under the admission of `marker`.
+pub(crate) fn recorded_since(marker: Marker, record: &Value) -> Option<ServerTime> {
+    let (admission, since) = parse::text(record)?.split_once(";since ")?;
+    let since = ServerTime::from_millis(since.parse().ok()?);
+    (*admission == *admission_of(marker)).then_some(since)
+}
+
 /// `marker` with the earliest time that it or one of these witness `records` proves.
 pub(crate) fn as_witness(marker: Marker, records: &[Value]) -> Marker {
-    let since = |record| {
-        let (admission, since) = parse::text(record)?.split_once(";since ")?;
-        let since = ServerTime::from_millis(since.parse().ok()?);
-        (*admission == *admission_of(marker)).then_some(since)
-    };
     let since = records
         .iter()
-        .filter_map(since)
+        .filter_map(|record| recorded_since(marker, record))
         .fold(marker.since, Ord::min);
     Marker { since, ..marker }
 }

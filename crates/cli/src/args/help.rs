@@ -421,7 +421,8 @@ Run it in a rolling restart: when it exits with 0, the next server may follow.
 It copies fencing counters and the records of periodic jobs from the others. If
 too few of them are intact, fencing tokens jump to the time in microseconds,
 unless QUORUMLOCK_FENCE_JUMP is off. It needs all masters and the permission
-+scan. A user who may not read all keys repairs those of its --prefix.
++scan. A user who may not read all keys repairs those of its --prefix, and
+warns if there are others.
 
 Run it after each change of the list of masters too.
 
@@ -465,7 +466,9 @@ prefix and cannot be undone. First grant all users ~quorumlock:floor:*, then
 upgrade or restart all fenced clients: any other would start again at 1.
 
 Clients keep running. It needs all masters and the permission +scan, and clears
-the existing counters under --prefix. If it is interrupted, run it again.
+the existing counters under --prefix, or all with --prefix ''. That frees their
+memory, also on full masters. If the floors would fill a master, it changes
+nothing and says how much room they need. If it is interrupted, run it again.
 
 With --json: {\"masters\": [{index, address, answer, detail}]}.";
 

@@ -5,10 +5,11 @@
 
 use super::super::period::witness_keys;
 use super::copy::Copier;
+use super::other_prefixes::Skip;
 use super::{Repairs, Scope, changed};
 use crate::master::commands::counters::raise_keys;
 use crate::master::commands::parse;
-use crate::master::commands::period::{as_witness, witness_record};
+use crate::master::commands::period::{as_witness, recorded_since, witness_record};
 use crate::master::commands::scan::{scan, scanned};
 use crate::master::{Fault, FaultKind, PERIOD_PATTERN, Reason, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
@@ -32,23 +33,30 @@ impl Repairs {
             }
         }
 
-        if let Some(refusal) = refusal.filter(|_| !is_permitted) {
-            self.report_refusal(&refusal);
+        match refusal {
+            Some(_) if is_permitted => self.record_skip(Skip::Forbidden),
+            Some(refusal) => self.report_refusal(&refusal),
+            None => {}
         }
         Ok(())
     }
 
+    /// For each [`Scope`], whether a repair has copied the periods to the master with this `marker`.
+    pub(super) async fn has_periods(&self, master: usize, marker: Marker) -> [bool; 2] {
+        let reads = witness_keys(&self.engine.core, master).map(|key| ask(&[b"GET", &key]));
+        let records = self.engine.query_many(master, reads.into()).await;
+        let records = records.unwrap_or_default();
+        [0, 1].map(|scope| {
+            let record = records.get(scope);
+            record.is_some_and(|record| recorded_since(marker, record).is_some())
+        })
+    }
+
     /// Raises the records of all other masters to those of `source`, and makes none of them a witness.
     pub(super) async fn copy_periods_to_all(&self, source: usize) -> Result<(), Fault> {
-        let is_refusal = |fault: &Fault| fault.kind() == FaultKind::NoPermission;
         let copy = async |scope| self.copier_to_all(source, scope)?.copy_periods().await;
-
-        let result = match copy(self.widest_scope()).await {
-            Err(fault) if is_refusal(&fault) => copy(Scope::OwnPrefix).await,
-            result => result,
-        };
-        match result {
-            Err(fault) if is_refusal(&fault) => self.report_refusal(&fault),
+        match self.in_widest_allowed_scope(copy).await {
+            Err(fault) if fault.kind() == FaultKind::NoPermission => self.report_refusal(&fault),
             result => return result.map(drop),
         }
         Ok(())
@@ -89,11 +97,13 @@ impl Repairs {
             }
         }
 
-        // The target is now a witness as far back as enough of its sources are.
+        // The target is now a witness as far back as enough of its sources are. Even if that gains
+        // nothing, the record shows which scope was copied.
         if let Some(since) = witness_since(sources, engine.quorum_config.masters) {
+            let since = since.min(marker.since);
             let key = &witness_keys(&engine.core, target)[scope as usize];
-            let known = as_witness(marker, &[engine.query(target, ask(&[b"GET", key])).await?]);
-            if since < known.since {
+            let record = engine.query(target, ask(&[b"GET", key])).await?;
+            if recorded_since(marker, &record).is_none_or(|known| since < known) {
                 engine
                     .query(target, ask(&[b"SET", key, &witness_record(marker, since)]))
                     .await?;

@@ -48,7 +48,9 @@ impl Repairs {
                 false => Err(changed()),
             }
         };
-        Some(engine.on_each(all, copy).await)
+        let answers = engine.on_each(all, copy).await;
+        self.report_skipped(&answers).await;
+        Some(answers)
     }
 
     /// Reads the marker with a plain `GET`, which needs no permission for `INFO`. A marker that is
