@@ -47,7 +47,9 @@ pub use tls::Tls;
 // For the command and the Python package.
 #[doc(hidden)]
 pub use text::{check_prefix, read_file, unquote};
-pub(crate) use tls::{INVALID_PEER, explain_tls_alert, explain_tls_error, without_verifier_prefix};
+pub(crate) use tls::{
+    INVALID_PEER, explain_tls_alert, explain_tls_error, is_out_of_date, without_verifier_prefix,
+};
 
 use std::fmt;
 

@@ -148,6 +148,12 @@ pub(crate) fn explain_tls_alert(error: &str) -> Option<&'static str> {
     })
 }
 
+/// Whether rustls has rejected a server's certificate for its dates.
+pub(crate) fn is_out_of_date(error: &str) -> bool {
+    let causes = ["certificate expired", "certificate not valid yet"];
+    causes.iter().any(|cause| error.contains(cause))
+}
+
 /// Removes the words that rustls puts before a rejection by our own verifier.
 pub(crate) fn without_verifier_prefix(error: &str) -> String {
     error.replace("unexpected error: invalid peer", "invalid peer")

@@ -17,7 +17,9 @@ use super::net::secret::{one_line, without_secret};
 #[cfg(feature = "tls")]
 use super::net::system_roots::SkippedFiles;
 use crate::config::credentials::CredentialsCache;
-use crate::config::{INVALID_PEER, explain_tls_alert, explain_tls_error, without_verifier_prefix};
+use crate::config::{
+    INVALID_PEER, explain_tls_alert, explain_tls_error, is_out_of_date, without_verifier_prefix,
+};
 use crate::quorum::{ErrorClass, Vote};
 use crate::sys::{clock, limit};
 use std::error::Error;
@@ -202,6 +204,10 @@ pub enum Reason {
     ProtectedMode,
     /// The server requires a client certificate, or has rejected it.
     ClientCertificate,
+    /// The server has rejected the client certificate as expired.
+    ExpiredClientCertificate,
+    /// By this host's clock, the server's certificate has expired or is not valid yet.
+    ExpiredServerCertificate,
     /// A Sentinel has rejected the login.
     SentinelLogin,
     /// The prefix for a Cluster has no hash tag.
@@ -294,6 +300,12 @@ impl Fault {
 
         let reason = match kind {
             FaultKind::Auth if error.code() == Some("DENIED") => Some(Reason::ProtectedMode),
+            FaultKind::Auth if detail.contains("alert: CertificateExpired") => {
+                Some(Reason::ExpiredClientCertificate)
+            }
+            FaultKind::Untrusted if is_out_of_date(&detail) => {
+                Some(Reason::ExpiredServerCertificate)
+            }
             FaultKind::Auth => explain_tls_alert(&detail).map(|_| Reason::ClientCertificate),
             // An ACL error says that the user cannot "access" a key, or cannot "run" a command.
             FaultKind::NoPermission => ["to access", "can't access"]

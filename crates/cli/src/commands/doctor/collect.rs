@@ -16,7 +16,7 @@ use super::readings::{
     replicas_for_majority,
 };
 use super::scratch::Scratch;
-use super::{client, peers, permissions, shards};
+use super::{client, peers, permissions, sample, shards};
 use crate::client::direct::{
     self, Connection, Entry, KeyFilter, QueryError, QueryResult, ScanEnd, bytes, escape_glob,
     number, text, timeout_error, unreadable,
@@ -260,6 +260,7 @@ async fn examine(
         .await,
         stalls: stalls(conn, info.as_ref().ok(), now).await,
         unexpiring: unexpiring(conn, prefix).await,
+        sample: sample::take(conn, prefix).await,
         watched: watched(conn, info.as_ref().ok()).await,
         shares_keys_with: Vec::new(),
         spread_keys: None,

@@ -6,6 +6,9 @@ use crate::client::direct::QueryError;
 /// Follows every remedy that changes which servers clients use.
 pub(super) const CHANGING_THE_LIST: &str = "Clients with different lists of masters may not exclude each other, so add or remove only one at a time, as 'Changing the list of masters' in docs/operating.md describes.";
 
+/// The remedy for a server's certificate that is out of date. A pin would end with the renewal.
+pub(super) const RENEW_CERTIFICATE: &str = "Renew the server's certificate, as 'Renewing certificates' in docs/configuration.md describes. If its dates are right, check this host's clock.";
+
 /// Severity, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {

@@ -12,6 +12,7 @@ mod pause;
 mod peers;
 mod permissions;
 mod readings;
+mod sample;
 mod scratch;
 mod shards;
 mod show;

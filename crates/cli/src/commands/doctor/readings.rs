@@ -213,6 +213,7 @@ pub(super) struct Server {
     pub(super) permissions: Vec<Permission>,
     pub(super) stalls: QueryResult<Vec<Stall>>,
     pub(super) unexpiring: QueryResult<UnexpiringKeys>,
+    pub(super) sample: QueryResult<KeySample>,
     /// Whether a Sentinel monitors it. False without replicas, since failover is then impossible.
     pub(super) watched: QueryResult<bool>,
     /// Indices of other entries whose scratch keys are visible here.
@@ -262,6 +263,13 @@ impl Info {
 
     pub(super) fn number(&self, field: &str) -> Option<u64> {
         self.get(field)?.parse().ok()
+    }
+
+    /// The count `keys` or `expires` of a database.
+    pub(super) fn keyspace(&self, database: i64, name: &str) -> Option<u64> {
+        let mut counts = self.get(&format!("db{database}"))?.split(',');
+        let count = counts.find_map(|count| count.strip_prefix(name)?.strip_prefix('='));
+        count?.parse().ok()
     }
 
     /// The field's name if it has no value.
@@ -384,4 +392,18 @@ pub(super) struct UnexpiringKeys {
     pub(super) scanned: usize,
     /// Whether the scan was complete.
     pub(super) all: bool,
+}
+
+/// What a random sample of the names of all keys shows.
+#[derive(Clone, Debug, Default)]
+pub(super) struct KeySample {
+    pub(super) keys: u64,
+    /// How many of them are fencing counters, or notes of their restoration.
+    pub(super) counters: u64,
+    /// The total length of those names.
+    pub(super) counter_name_bytes: u64,
+    /// A lock of another prefix that has a counter or a period's record.
+    pub(super) foreign_lock: Option<Vec<u8>>,
+    /// Whether the sample has all keys.
+    pub(super) is_complete: bool,
 }

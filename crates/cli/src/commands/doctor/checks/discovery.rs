@@ -2,11 +2,12 @@
 //!
 //! The primary was reached, so locks work until it fails. Each finding is therefore a warning.
 
+use quorumlock::__private::Reason;
 use quorumlock::FaultKind;
 use quorumlock::config::Topology;
 
 use crate::client::direct::QueryError;
-use crate::commands::doctor::findings::{Finding, named};
+use crate::commands::doctor::findings::{Finding, RENEW_CERTIFICATE, named};
 use crate::commands::doctor::readings::{Deployment, Master, Peer, Role};
 
 const CHECK: &str = "discovery";
@@ -102,6 +103,7 @@ fn unusable(master: &Master, peer: &Peer, who: &str, error: &QueryError) -> Prob
         ),
     };
     let fix = match error.kind {
+        _ if error.reason == Some(Reason::ExpiredServerCertificate) => RENEW_CERTIFICATE,
         FaultKind::Untrusted => {
             "Trust every server of the group: give its authority with --tls-ca, or add a tls_fingerprint= for each certificate to the URL."
         }

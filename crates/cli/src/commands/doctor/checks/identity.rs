@@ -5,7 +5,8 @@ use quorumlock::FaultKind;
 use quorumlock::config::Topology;
 
 use crate::commands::doctor::findings::{
-    CHANGING_THE_LIST, Finding, group_equal, list, named, on, undetermined, unknown, unreported,
+    CHANGING_THE_LIST, Finding, RENEW_CERTIFICATE, group_equal, list, named, on, undetermined,
+    unknown, unreported,
 };
 use crate::commands::doctor::readings::{Deployment, Info, Location, Master, Server, SpreadKeys};
 
@@ -39,6 +40,10 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
             _ if error.reason == Some(Reason::ClientCertificate) => {
                 "Give a certificate that the server accepts, with --tls-cert and --tls-key."
             }
+            _ if error.reason == Some(Reason::ExpiredClientCertificate) => {
+                "Renew the client certificate in --tls-cert, and restart the clients that use it, since they read it only once."
+            }
+            _ if error.reason == Some(Reason::ExpiredServerCertificate) => RENEW_CERTIFICATE,
             _ if error.reason == Some(Reason::SentinelLogin) => {
                 "Put the Sentinels' credentials in the URL: &sentinel_username=USER&sentinel_password=PASSWORD."
             }

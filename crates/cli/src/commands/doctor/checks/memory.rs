@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorumlock::Restarts;
 
+use super::fences;
 use crate::commands::doctor::findings::{Finding, group_equal, on, unknown, unreported};
 use crate::commands::doctor::readings::{Deployment, Fsync, Info, Server, UnexpiringKeys};
 use crate::output::names;
@@ -73,7 +74,7 @@ const NEARLY_FULL: u64 = 80;
 const NEARLY_FULL_HOST: u64 = 50;
 
 pub(super) fn head_room(deployment: &Deployment) -> Vec<Finding> {
-    let finding = |(index, _, info): (usize, &Server, &Info)| {
+    let finding = |(index, server, info): (usize, &Server, &Info)| {
         let used = info.number("used_memory")?.saturating_mul(100);
         let of = |field| used.checked_div(info.number(field)?);
         let who = on(deployment, &[index]);
@@ -81,7 +82,7 @@ pub(super) fn head_room(deployment: &Deployment) -> Vec<Finding> {
             let what = format!("Memory usage is {used}% of maxmemory {who}.");
             let finding = Finding::warning("head_room", &[index], what).with_advice(
                 "A full server rejects new locks, so it cannot vote.",
-                "Raise maxmemory, or move other data off the server.",
+                remedy_for_memory(deployment, index, server),
             );
             return (used >= NEARLY_FULL).then_some(finding);
         }
@@ -109,6 +110,16 @@ pub(super) fn head_room(deployment: &Deployment) -> Vec<Finding> {
     });
     findings.extend(deployment.with_info().filter_map(finding));
     findings
+}
+
+fn remedy_for_memory(deployment: &Deployment, index: usize, server: &Server) -> &'static str {
+    if fences::large_share(deployment, index).is_some() {
+        fences::remedy_for_counters(deployment)
+    } else if server.sample.is_err() {
+        "Run doctor as a user with +scan, to see whether fencing counters fill it. If not, raise maxmemory or move other data, as 'The masters are full' in docs/operating.md describes."
+    } else {
+        "Raise maxmemory, or move other data off the server, as 'The masters are full' in docs/operating.md describes."
+    }
 }
 
 pub(super) fn persistence(deployment: &Deployment) -> Vec<Finding> {

@@ -31,7 +31,7 @@ const OF_ALL: [Check; 6] = [
 ];
 
 /// Checks that skip replicas, Sentinels and stray cluster nodes.
-const OF_MASTERS: [Check; 25] = [
+const OF_MASTERS: [Check; 27] = [
     identity::watched,
     identity::shards,
     network::count,
@@ -53,7 +53,9 @@ const OF_MASTERS: [Check; 25] = [
     restarts::failover,
     restarts::periods,
     fences::counters,
+    fences::other_prefixes,
     fences::storage,
+    fences::growth,
     time::clocks,
     time::stalls,
     time::limits,

@@ -11,8 +11,8 @@ use super::run_all;
 use crate::client::direct::{QueryError, timeout_error};
 use crate::commands::doctor::findings::{Finding, Level};
 use crate::commands::doctor::readings::{
-    ClockReading, Deployment, Fsync, Info, Location, Master, Permission, Purpose, Server, Stall,
-    UnexpiringKeys,
+    ClockReading, Deployment, Fsync, Info, KeySample, Location, Master, Permission, Purpose,
+    Server, Stall, UnexpiringKeys,
 };
 use crate::commands::doctor::{advice, guarantee};
 use crate::sys::clock::Instant;
@@ -71,6 +71,7 @@ fn master(index: usize) -> Master {
             all: true,
             ..UnexpiringKeys::default()
         }),
+        sample: Ok(KeySample::default()),
         watched: Ok(false),
         shares_keys_with: Vec::new(),
         spread_keys: None,
