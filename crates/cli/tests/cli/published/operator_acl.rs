@@ -19,8 +19,16 @@ const NEEDED_FOR: [(&str, &str); 6] = [
 fn an_operator_sees_everything_and_needs_each_right_for_it() {
     let own: BTreeSet<_> = published("operator").into_iter().collect();
     let of_services: BTreeSet<_> = published("quorumlock").into_iter().collect();
-    assert!(own.is_superset(&of_services));
-    let operator_only: BTreeSet<_> = own.difference(&of_services).copied().collect();
+
+    // One pattern covers the records of all prefixes; `recovery/procedures` shows the need for it.
+    let is_record = |rule: &&str| rule.starts_with("~quorumlock:");
+    assert!(own.contains("~quorumlock:*"));
+    assert!(of_services.difference(&own).all(is_record));
+    let operator_only: BTreeSet<_> = own
+        .difference(&of_services)
+        .copied()
+        .filter(|rule| !is_record(rule))
+        .collect();
     assert_eq!(
         operator_only,
         NEEDED_FOR.map(|(permission, _)| permission).into()

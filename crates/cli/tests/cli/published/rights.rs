@@ -435,7 +435,9 @@ fn the_released_acl_lacks_only_the_rights_of_new_features() {
             assert!(
                 user.contains(&permission)
                     || ADDED.contains(&permission)
-                    || WITH_FALLBACK.contains(&permission),
+                    || WITH_FALLBACK.contains(&permission)
+                    // Without it, a repair covers the operator's own prefix, as it always did.
+                    || (user[1], permission) == ("operator", "~quorumlock:*"),
                 "{} now needs {permission}",
                 user[1]
             );
