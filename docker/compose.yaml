@@ -1,12 +1,18 @@
 # Five masters set up as they should run, and the command quorumlock beside them.
 #
-#   docker compose up -d                                    the masters
-#   docker compose run --rm quorumlock doctor               the command, on these masters
-#   docker compose --profile demo up                        two workers contend for one lock
-#   docker compose --profile faults up                      the same, and what each master says
+#   docker compose up -d --no-recreate                      the masters
+#   docker compose run --rm --no-deps quorumlock doctor     the command, on these masters
+#   docker compose --profile demo up -d --no-recreate       two workers contend for one lock
+#   docker compose --profile faults up -d --no-recreate     the same, and what each master says
+#   docker compose logs -f worker-a worker-b watch          shows that
 #   ./faults cut 4 5                                        breaks masters; ./faults says what else it can do
-#   docker compose run --rm --no-deps quorumlock doctor     the same while masters are down, which it would start
 #   docker compose --profile demo --profile faults down -v  nothing is left
+#
+# Without --no-recreate and --no-deps, Compose restarts all masters at once after an edit of this
+# file, and no lock is granted for a minute. Apply an edit to one master at a time:
+#
+#   docker compose up -d master-1
+#   docker compose run --rm --no-deps quorumlock masters repair
 #
 # Five masters on one machine are there to be looked at: they fail together. In production each is
 # on a machine of its own, with the same settings: docs/operating.md says how.

@@ -70,7 +70,7 @@ class Installation:
         """Runs the page's block or inline command that has these words, and returns its output."""
         blocks = re.findall(r"^```sh\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
         inline = re.findall(r"`(kubectl .*?)`", PAGE)
-        [script] = [script for script in blocks + inline if words in script]
+        [script] = {script for script in blocks + inline if words in script}
         for example, value in (replacing or {}).items():
             script = script.replace(example, value)
 

@@ -51,6 +51,9 @@ class Manifests:
     def set_grace_period(self, seconds):
         self._set("masters.yaml", "terminationGracePeriodSeconds: ", str(seconds))
 
+    def set_maxmemory(self, size):
+        self._set("../masters/master.conf", "\nmaxmemory ", size)
+
     def add_service(self, user):
         """Adds a user whose prefix is its name."""
         path = self._docker / "masters/users.conf"

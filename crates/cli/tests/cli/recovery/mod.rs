@@ -4,9 +4,12 @@ mod advice;
 mod cases;
 mod emptied;
 mod one_server;
+mod procedures;
 mod stated_replicas;
 mod unmarked;
 mod year;
+
+use std::process::Command;
 
 use quorumlock_masters::Server;
 
@@ -38,12 +41,18 @@ impl Shell {
         shell
     }
 
-    fn run(&self, line: &str) -> Said {
+    fn command(&self) -> Command {
         let mut command = on_urls(&self.urls);
         for (name, value) in &self.variables {
             command.env(format!("QUORUMLOCK_{name}"), value);
         }
-        output(command, words(line))
+        command
+    }
+
+    /// Runs the command with these words, of which `''` is empty.
+    fn run(&self, line: &str) -> Said {
+        let unquote = |word| if word == "''" { "" } else { word };
+        output(self.command(), words(line).into_iter().map(unquote))
     }
 
     /// The next fencing token of `name`, and whether it is flagged.
