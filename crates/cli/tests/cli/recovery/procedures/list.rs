@@ -7,13 +7,14 @@ use super::{MAX_TTL, operator, printed, server, start, teams};
 use crate::recovery::{Outcome, tell};
 
 /// Follows the steps up to the repair. `added` is the number of a new server.
+#[expect(clippy::disallowed_methods, reason = "the wait is one of the steps")]
 fn change_list(old: &[String], new: &[String], added: Option<usize>) {
     let [admit, repair] = printed("operating.md", "Changing the list of masters");
     let operator = operator(new);
 
     if let Some(number) = added {
         assert_undisturbed(&teams(old), || {
-            let admit = admit.replace('N', &number.to_string());
+            let admit = admit.replace('2', &number.to_string());
             operator.run(&admit).expect(0);
         });
     }

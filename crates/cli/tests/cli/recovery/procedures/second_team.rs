@@ -93,6 +93,27 @@ fn a_repair_that_skips_a_team_says_so_and_its_remedy_works() {
 }
 
 #[test]
+fn a_job_that_is_not_copied_to_an_added_master_is_reported() {
+    let fleet = start(2);
+    let [_, billing] = teams(&fleet.urls()[..1]);
+    assert_eq!(billing.job("daily"), Outcome::Ran);
+
+    let operator = operator(&fleet.urls());
+    limit_operator(&fleet, RELEASED[1]);
+    operator.run("masters admit 2").expect(0);
+    assert!(repair(&operator).contains(SKIPPED));
+    assert_eq!(findings(&operator, "fences")[0]["masters"][0], 1);
+    let [_, billing] = teams(&fleet.urls());
+    assert_eq!(billing.job("due"), Outcome::Refused);
+
+    tell(&fleet, "ACL SETUSER operator ~quorumlock:*");
+    assert_eq!(repair(&operator), "");
+    assert!(findings(&operator, "fences").is_empty());
+    assert!(fleet[1].exists("quorumlock:done:billing:daily"));
+    assert_eq!(billing.job("due"), Outcome::Ran);
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_repair_is_quiet_without_another_team() {
     for users in RELEASED {
