@@ -186,7 +186,9 @@ impl Findings {
     /// permanent outage keeps some requests on their way until the time limit.
     pub fn bears_on(&self, claim: Claim) -> bool {
         let is_threatened = self.tested & (1 << claim as usize) != 0;
-        let is_undecided = self.undecided().is_some() && self.why_unknown(claim).is_some();
+        let has_only_requests_left =
+            self.undecided().is_none() && self.withdrawn[claim as usize] == Some(Reason::TimeLimit);
+        let is_undecided = self.why_unknown(claim).is_some() && !has_only_requests_left;
 
         is_threatened || is_undecided || self.broken(claim).is_some()
     }

@@ -42,7 +42,7 @@ const RULES: &[Rule] = &[
         keys_met_are(clause, Age::Old)
     }),
     ("a new attempt by", |clause| keys_met_are(clause, Age::New)),
-    ("holds the lock again", |clause| {
+    ("holds the lock with a newer key", |clause| {
         keys_met_are(clause, Age::New)
     }),
     ("crashes before the reply", |clause| {

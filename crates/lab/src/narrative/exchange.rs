@@ -254,7 +254,9 @@ impl Exchange {
             RequestKind::Spread => {
                 format!("asks {m} in the background to raise its fencing counter")
             }
-            RequestKind::Count if self.reads_state => format!("queries {m}"),
+            RequestKind::Count if self.reads_state => {
+                format!("reads or updates the lock's state on {m}")
+            }
             RequestKind::Count => format!("reads the fencing counter on {m}"),
             RequestKind::Admit => format!("checks whether {m} may vote"),
             RequestKind::Listen => format!("subscribes to release notifications on {m}"),

@@ -158,7 +158,7 @@ impl Reported {
         Some(match (is_old, narrator.holds_at(holder, attempts[0].at)) {
             (true, true) => format!("{a} still holds the lock"),
             (true, false) => format!("{a}'s key still exists"),
-            (false, true) => format!("{a} holds the lock again"),
+            (false, true) => format!("{a} holds the lock with a newer key"),
             (false, false) => format!("a new attempt by {a} gets there first"),
         })
     }

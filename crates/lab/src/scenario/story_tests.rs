@@ -15,7 +15,7 @@ const FACTS: &[(&str, &str, &[&str])] = &[
     ("payment-watchdog", "three times a second", &["extends it nine times", "3,002 ms    a charges", "b acquires", "already paid"]),
     ("payment-fenced-writes", "Worker a then resumes and writes", &["b reads", "a resumes", "a charges", "again: a did so"]),
     ("kleppmann-1-fenced", "now with token 3, and repeat its read", &["a is rejected", "presenting token 3: unpaid", "a finds its lock still valid and charges"]),
-    ("kleppmann-2-packet", "validity runs out, so it deletes its key", &["validity is about to end", "M1 deletes the key", "b acquires", "for payment 2", "a charges"]),
+    ("kleppmann-2-packet", "Just before its validity ends, a deletes its key", &["validity is about to end", "M1 deletes the key", "b acquires", "for payment 2", "a charges"]),
     ("antirez-3-slewed", "deletes its keys before b acquires", &["valid until 29,698 ms", "M1, M2 and M3 delete the key", "b acquires"]),
     ("antirez-4-delayed", "until the quarantine ends, long after a has finished", &["quarantine until 1,141 ms", "503 ms    a releases", "1,154 ms    b acquires"]),
     ("antirez-6-clock", "still holds it when the network recovers", &["b acquires", "a can reach", "held by b", "b releases", "a acquires"]),
@@ -89,4 +89,14 @@ fn both_cures_of_a_lost_counter_leave_no_claim_in_doubt() {
             assert_eq!(findings.verdict(claim), Verdict::Upheld, "{cure}: {claim}");
         }
     }
+}
+
+#[cfg(feature = "real")]
+#[test]
+fn a_claim_that_a_stall_has_put_in_doubt_stays_in_view() {
+    let mut findings = changed("basics-healthy", &[]).findings;
+    assert!(!findings.bears_on(Claim::FencesGrow));
+
+    findings.withdraw_stalled(Claim::FencesGrow);
+    assert!(findings.bears_on(Claim::FencesGrow));
 }
