@@ -20,8 +20,14 @@ const OPERATIONS: [(&str, &str, Operation); 4] = [
         it.spread(2);
         Some(if moved { 1 } else { -1 })
     }),
-    ("bound", "2 counter floor 60000", |it| {
+    ("bound", "3 counter floor free", |it| {
+        let was_permanent = !it.expires;
         it.bound(Flaw::None);
+
+        // The script takes the model's step `Expire` at once. Earlier releases leave it for later.
+        if was_permanent {
+            (it.value, it.expires) = (None, false);
+        }
         Some(1)
     }),
 ];
