@@ -10,11 +10,13 @@
 use super::repair::Repairs;
 use crate::answer::Answer;
 use crate::engine::client::Replay;
-use crate::master::commands::counters::{FLOORS, create_floors, move_into_floors, parse_counter};
+use crate::master::commands::counters::{
+    FLOORS, create_floors, floor_of, move_into_floors, parse_counter,
+};
 use crate::master::commands::parse::{self, into_result};
 use crate::master::commands::scan::Page;
-use crate::master::restart::marker::{info, number};
-use crate::master::{Fault, FaultKind, ask, floor_key};
+use crate::master::restart::marker::{evicts, info, number};
+use crate::master::{Fault, FaultKind, Key, ask, floor_key};
 use crate::quorum::MAX_TIMEOUT;
 use futures_util::future::join_all;
 
@@ -107,6 +109,8 @@ impl Repairs {
     }
 
     /// The bytes that are left below `maxmemory`; `None` if the master reports no limit.
+    ///
+    /// One that evicts stays just below its limit. Near that, it counts as full.
     async fn room(&self, master: usize) -> Result<Option<u64>, Fault> {
         let reply = match self.engine.query(master, info("memory")).await {
             Err(fault) if fault.is_unsupported() => return Ok(None),
@@ -116,9 +120,16 @@ impl Repairs {
         let memory = parse::text(&reply).unwrap_or_default();
         let limit = number(memory, "maxmemory").filter(|limit| *limit > 0);
         let used = number(memory, "used_memory");
-        Ok(limit
+        let left = limit
             .zip(used)
-            .map(|(limit, used)| limit.saturating_sub(used)))
+            .map(|(limit, used)| limit.saturating_sub(used));
+
+        Ok(
+            left.map(|left| match evicts(memory) && left < ROOM_FOR_FLOORS {
+                true => 0,
+                false => left,
+            }),
+        )
     }
 
     /// Whether `master` has at least `wanted` counters under this handle's prefix.
@@ -138,7 +149,8 @@ impl Repairs {
 
     async fn bound(&self, master: usize, first: FirstStep) -> Result<(), Fault> {
         if matches!(first, FirstStep::FreeMemory) {
-            self.clear_counters(master).await?;
+            let spares_floor_0 = |lock: &Key| floor_of(lock) != floor_key(0);
+            self.clear_counters(master, spares_floor_0).await?;
         }
 
         // With all floors in place, no permanent counter appears behind the last scan. Floor 0 comes
@@ -154,11 +166,16 @@ impl Repairs {
         let max_ttl = self.engine.core.settings.markers.config().longest_ttl;
         tokio::time::sleep(max_ttl.min(2 * MAX_TIMEOUT)).await;
 
-        self.clear_counters(master).await
+        self.clear_counters(master, |_| true).await
     }
 
-    /// Moves the permanent counters of this handle's prefix into their floors.
-    async fn clear_counters(&self, master: usize) -> Result<(), Fault> {
+    /// Moves the permanent counters of this handle's prefix into their floors, if `is_wanted` says
+    /// so of their locks.
+    async fn clear_counters(
+        &self,
+        master: usize,
+        is_wanted: fn(&Key) -> bool,
+    ) -> Result<(), Fault> {
         let engine = &self.engine;
         let prefix = &engine.core.settings.prefix;
 
@@ -170,7 +187,8 @@ impl Repairs {
 
         let mut cursor = 0;
         loop {
-            let page = self.scan_fences(master, cursor, prefix).await?;
+            let mut page = self.scan_fences(master, cursor, prefix).await?;
+            page.locks.retain(is_wanted);
             if !page.locks.is_empty() {
                 engine.query(master, move_into_floors(&page.locks)).await?;
             }
