@@ -243,7 +243,7 @@ impl Repairs {
         let copy_to_all = async |source| {
             if source < self.engine.quorum_config.quorum() {
                 self.copy_counters_to_all(source).await?;
-                self.copy_periods_to_all(source).await?;
+                self.share_periods(source).await?;
             }
             Ok(())
         };

@@ -52,6 +52,27 @@ impl Repairs {
         })
     }
 
+    /// As [`copy_periods_to_all`](Self::copy_periods_to_all), but a master that refuses writes only
+    /// causes a warning. A rolling restart, which may be its cure, needs no such copy.
+    pub(super) async fn share_periods(&self, source: usize) -> Result<(), Fault> {
+        use FaultKind::{Misconfigured, OutOfMemory, ReadOnly, Server};
+        match self.copy_periods_to_all(source).await {
+            Err(fault)
+                if matches!(
+                    fault.kind(),
+                    Misconfigured | OutOfMemory | ReadOnly | Server
+                ) =>
+            {
+                self.engine.notice(format!(
+                    "warning: the records of periodic jobs were not copied to every master: {fault}. \
+                     Repair again before you change the list of masters"
+                ));
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
     /// Raises the records of all other masters to those of `source`, and makes none of them a witness.
     pub(super) async fn copy_periods_to_all(&self, source: usize) -> Result<(), Fault> {
         let copy = async |scope| self.copier_to_all(source, scope)?.copy_periods().await;
@@ -103,10 +124,15 @@ impl Repairs {
             let since = since.min(marker.since);
             let key = &witness_keys(&engine.core, target)[scope as usize];
             let record = engine.query(target, ask(&[b"GET", key])).await?;
-            if recorded_since(marker, &record).is_none_or(|known| since < known) {
-                engine
-                    .query(target, ask(&[b"SET", key, &witness_record(marker, since)]))
-                    .await?;
+            let known = recorded_since(marker, &record);
+            if known.is_none_or(|known| since < known) {
+                let write = ask(&[b"SET", key, &witness_record(marker, since)]);
+                let written = engine.query(target, write).await;
+
+                // A record that gains nothing only informs `doctor`, so a full master may refuse it.
+                if since < known.unwrap_or(marker.since) {
+                    written?;
+                }
             }
         }
         Ok(())

@@ -52,7 +52,7 @@ pub(super) fn other_prefixes(deployment: &Deployment) -> Vec<Finding> {
     let what = format!("Only this prefix is known to be repaired {who}. {others}");
     let mut finding = Finding::note("fences", what).with_advice(
         "If you restart or remove a master, their fencing tokens can jump, and their periodic jobs can be refused or run twice.",
-        "Run `quorumlock masters repair` as a user with +scan and ~quorumlock:*, and follow any warning that it prints.",
+        "Run `quorumlock masters repair` as a user with +scan and ~quorumlock:*, and follow any warning that it prints. If no other prefix is in use, nothing is needed.",
     );
     finding.masters = masters;
     vec![finding]

@@ -244,3 +244,53 @@ fn masters_that_other_data_has_filled_get_a_higher_limit() {
         assert_nothing_is_forgotten(&fleet);
     }
 }
+
+/// A rolling restart may be about to raise its limit.
+#[test]
+fn a_full_master_that_has_missed_a_job_fails_no_repair() {
+    let fleet = start(3);
+    let operator = operator(&fleet.urls());
+    operator.run("masters admit").expect(0);
+    set_limit(&fleet[2..], |_| 1);
+    assert_eq!(teams(&fleet.urls())[0].job("daily"), Outcome::Ran);
+
+    let said = operator.run("masters repair");
+    let warning = "not copied to every master";
+    assert!(said.expect(0).err.contains(warning), "{said:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_record_that_only_informs_doctor_fails_no_repair() {
+    let fleet = start(3);
+    let operator = operator(&fleet.urls());
+    operator.run("masters admit").expect(0);
+    fleet.iter().for_each(Server::restart);
+    operator.run("masters repair").expect(0);
+
+    // Earlier releases write no record that only repeats the time of the admission.
+    let gains_nothing = |server: &&Server| {
+        let record = server
+            .command(&["GET", "quorumlock:periods"])
+            .unwrap()
+            .text();
+        let words = Vec::from_iter(record.split([' ', ';']));
+        matches!(words[..], [_, admitted, "since", since] if since == admitted)
+    };
+    let first = fleet.iter().find(gains_nothing).unwrap();
+    first.command(&["DEL", "quorumlock:periods"]).unwrap();
+
+    set_limit(&fleet, |_| 1);
+    operator.run("masters repair").expect(0);
+}
+
+#[test]
+fn a_cache_at_its_limit_is_migrated() {
+    let fleet = start(1);
+    let [bound, _] = printed("counters.md", "Bounded storage");
+    add_keys(&fleet, "cache:", 20_000);
+    tell(&fleet, "CONFIG SET maxmemory-policy allkeys-lru");
+    set_limit(&fleet, |used| used + 400_000);
+
+    operator(&fleet.urls()).run(&bound).expect(0);
+}
