@@ -129,6 +129,7 @@ async fn a_long_crash_recovery_counts_towards_the_quarantine() {
     fs::remove_file(&file).unwrap();
     let created = Command::new("mkfifo").arg("--mode=666").arg(&file).status();
     assert!(created.unwrap().success());
+    #[expect(clippy::disallowed_methods, reason = "this thread is the delay")]
     let slow_disk = std::thread::spawn(move || {
         let mut pipe = fs::File::create(file).unwrap();
         std::thread::sleep(secs(LONGER_THAN_QUARANTINE));
