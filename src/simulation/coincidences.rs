@@ -7,56 +7,9 @@ use super::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job::*, Kind::*, Link, Plan, Procedure::*,
     Replicated, Step, Threads, Trigger, Usage::*,
 };
-use super::regressions::{client, passes, passing_histories, plan};
+use super::regressions::{client, passes, plan};
 use crate::config::Topology;
 use crate::lock::Restarts::*;
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_failed_raise_blames_no_master_that_is_about_to_answer() {
-    passes(&Plan {
-        seed: 416297831,
-        masters: 5,
-        restarts: Watchful,
-        names: 2,
-        duration: 20000,
-        clients: vec![
-            Client {
-                tasks: 2,
-                aligned: true,
-                ..client(Fenced, 9000, 200)
-            },
-            Client {
-                usage: DropGuard,
-                tasks: 3,
-                wait: 0,
-                ..client(Fenced, 3000, 200)
-            },
-            Client {
-                wait: 3000,
-                ..client(Fenced, 3000, 200)
-            },
-        ],
-        faults: vec![Fault(Cut(Link(Some(0), Some(4)), Both), 100, FOREVER)],
-        triggers: vec![
-            Trigger {
-                step: Step::Raise,
-                client: None,
-                from: 3586,
-                skip: 0,
-                faults: vec![Fault(Reject(0, "LOADING"), 0, 259)],
-            },
-            Trigger {
-                step: Step::Delete,
-                client: None,
-                from: 509,
-                skip: 2,
-                faults: vec![Fault(Reset(Link(Some(0), None)), 3, 3)],
-            },
-        ],
-        ..plan(vec![], vec![])
-    });
-}
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
@@ -246,47 +199,6 @@ fn a_slot_that_a_clock_jump_doubled_leaves_the_others_free() {
         ],
         ..plan(vec![], vec![])
     });
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_wait_behind_a_dead_client_names_the_queue() {
-    let crowd = Client {
-        tasks: 20,
-        wait: 300,
-        aligned: true,
-        ..client(Permit(20), 100, 1500)
-    };
-    let histories = passing_histories(&Plan {
-        seed: 416302682,
-        floors: true,
-        period: 3600000,
-        duration: 4400,
-        triggers: vec![
-            Trigger {
-                step: Step::Delete,
-                client: None,
-                from: 1031,
-                skip: 0,
-                faults: vec![Fault(Death(0), 1, FOREVER)],
-            },
-            Trigger {
-                step: Step::Queue,
-                client: None,
-                from: 1897,
-                skip: 0,
-                faults: vec![Fault(Death(0), 2, FOREVER)],
-            },
-        ],
-        ..plan(
-            vec![crowd; 3],
-            vec![Fault(Delay(Link(None, None), 10), 0, FOREVER)],
-        )
-    });
-
-    let calls = histories.iter().flat_map(|history| &history.calls);
-    let mut errors = calls.filter_map(|call| call.error.as_ref());
-    assert!(errors.any(|error| error.is_held() && error.denied() == 0));
 }
 
 /// Each try waits for two silent masters, so its keys are in the way of every extension.

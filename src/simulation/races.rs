@@ -5,13 +5,15 @@
 use super::checks;
 use super::failovers::{PROMOTED, contended};
 use super::group::NODES;
-use super::history::Request;
-use super::plan::{Client, Data, FOREVER, Fault, Job::*, Kind::*, Link, Plan, TIMEOUT, TTL};
+use super::history::{Call, Request};
+use super::plan::{
+    Client, Data, Direction::Both, FOREVER, Fault, Job::*, Kind::*, Link, Plan, TIMEOUT, TTL,
+};
 use super::regressions::{client, cut, plan};
-use super::time::{now, sleep, sleep_until, span};
+use super::time::{now, sleep, sleep_until, span, unless};
 use super::world::{self, Report, World};
 use crate::config::Topology;
-use crate::lock::{Released, Restarts};
+use crate::lock::{Redlock, Released, Restarts};
 use crate::master::Front;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -165,6 +167,17 @@ fn a_wait_that_ends_while_a_counter_is_restored_blames_no_replica() {
     });
 }
 
+/// What a test's own task asks for in the name of `client`.
+fn request_of(client: usize) -> Request {
+    Request {
+        client,
+        job: Exclusive,
+        names: vec!["a".to_owned()],
+        list: vec![0, 1, 2],
+        built: 0,
+    }
+}
+
 /// The check of a grant runs before the world has learned of a jump in the same millisecond.
 #[test]
 fn a_clock_jumps_at_the_moment_of_a_grant() {
@@ -176,13 +189,7 @@ fn a_clock_jumps_at_the_moment_of_a_grant() {
 
             shorten_keys(world, 0);
             shorten_keys(world, 1);
-            let request = Request {
-                client: 0,
-                job: Exclusive,
-                names: vec!["a".to_owned()],
-                list: vec![0, 1, 2],
-                built: 0,
-            };
+            let request = request_of(0);
             let hold = checks::begin_hold(world, &request, &guard.held(), Some(1_000));
             checks::end_hold(world, hold);
             guard.release().await.unwrap();
@@ -202,4 +209,49 @@ fn a_clock_jumps_at_the_moment_of_a_grant() {
         world.server_of(master).call(&shorten).unwrap();
     });
     assert!(!unexplained.is_empty());
+}
+
+/// A handle that knows of rivals joins the queue without an attempt. So no master has denied it when
+/// the wait of its second task ends.
+#[test]
+fn a_wait_behind_a_dead_client_names_the_queue() {
+    let death = Fault(Cut(Link(Some(1), None), Both), 1_600, FOREVER);
+
+    passes_with(&plan(vec![idle(); 3], vec![death]), async |world| {
+        let settings = world.current_settings();
+        let holder = world.connect(0, &settings).await;
+        let dying = world.connect(1, &settings).await;
+        let last = world.connect(2, &settings).await;
+        let lock_of = |redlock: &Redlock| redlock.lock("a").ttl(span(TTL));
+
+        sleep_until(1_000).await;
+        let _guard = lock_of(&holder).acquire().await.unwrap();
+
+        let behind_both = async {
+            sleep_until(1_300).await;
+            let earlier = lock_of(&last).wait(span(400)).acquire().await;
+            assert!(earlier.unwrap_err().denied() > 0);
+
+            let from = now();
+            let second_task = async {
+                sleep(20).await;
+                lock_of(&last).wait(span(50)).acquire().await
+            };
+            let result = unless(lock_of(&last).acquire(), second_task).await;
+            let error = result.unwrap().unwrap_err();
+            assert!(error.is_held() && error.denied() == 0, "{error:#}");
+            assert!(error.to_string().contains("other clients are queued"));
+
+            // The checks must accept this report.
+            world.history.borrow_mut().calls.push(Call {
+                request: request_of(2),
+                from,
+                until: now(),
+                error: Some(error),
+            });
+        };
+        unless(lock_of(&dying).acquire(), behind_both)
+            .await
+            .unwrap();
+    });
 }
