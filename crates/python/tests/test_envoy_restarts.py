@@ -27,8 +27,11 @@ def shard(server):
 
 
 @pytest.fixture
-def call(command, server):
+def call(command, server, shard):
     """Runs the command through the proxy, and returns its output. It must succeed."""
+    # As for a service's user. A repair's thousands of reads would clog the slow router.
+    shard.execute_command("ACL SETUSER default -scan")
+
     with Router([server.port], "old-envoy") as router:
         settings = {
             "QUORUMLOCK_MASTERS": f"redis://127.0.0.1:{router.port}",
@@ -77,6 +80,7 @@ def test_a_new_name_gets_a_fencing_token(call, shard, jump):
 def test_a_repair_with_nothing_to_copy_sends_no_script_without_keys(call, server, shard):
     """This connects directly, since the router is too slow for a repair's thousands of reads."""
     inherit_marker(shard)
+    shard.execute_command("ACL SETUSER default +scan")
     shard.config_set("slowlog-log-slower-than", 0, "slowlog-max-len", 100_000)
     call("masters", "repair", QUORUMLOCK_MASTERS=server.url)
 
