@@ -28,6 +28,11 @@ const TTL: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The replies to an extension: the key is ours, has another token, or does not exist.
+const EXTENDED: Value = Value::Int(1);
+const NOT_OURS: Value = Value::Int(0);
+const MISSING: Value = Value::Int(-1);
+
 struct Fixture {
     client: Client,
     core: Arc<Core>,
@@ -258,8 +263,15 @@ impl Fixture {
     /// Writes the next batch, and answers each of its commands with `value`.
     fn exchange(&mut self, master: usize, value: &Value) {
         let commands = self.written(master);
-        assert!(commands > 0);
+        assert!(commands > 0, "nothing is written to master {master}");
         self.reply(master, vec![value.clone(); commands]);
+    }
+
+    /// One [exchange](Self::exchange) with each master in turn.
+    fn exchange_each(&mut self, values: impl IntoIterator<Item = Value>) {
+        for (master, value) in values.into_iter().enumerate() {
+            self.exchange(master, &value);
+        }
     }
 
     fn wait(&mut self, span: Duration) {
@@ -389,10 +401,13 @@ fn a_burst_waits_for_capacity_but_not_beyond_its_deadline() {
 #[test]
 fn fenced_attempts_give_back_their_share_of_the_capacity() {
     let mut fixture = Fixture::new(1);
-    for _ in 0..=HIGH_WATER_MARK {
+    for _ in 0..HIGH_WATER_MARK {
         let _result = fixture.acquire_fenced("a");
         fixture.exchange(0, &Value::Nil);
     }
+
+    let _last = fixture.acquire_fenced("a");
+    assert_eq!(fixture.written(0), 1, "the capacity is used up");
 }
 
 /// A client with one master and one lock, whose first extension is due.

@@ -215,7 +215,7 @@ fn a_grant_is_held_back_until_a_majority_has_confirmed_it_on_older_links() {
 #[test]
 fn a_held_grant_is_judged_by_a_newer_record_of_links_only_within_its_admission() {
     // The recorded link 1 stays silent. Link 2 has acknowledged the grant, and perhaps the batch
-    // that follows the new record.
+    // that follows the new record. The marker "on" is another admission, although "one" starts with it.
     for (marker, acknowledged, is_granted) in
         [("one", 400, true), ("one", 200, false), ("on", 400, false)]
     {

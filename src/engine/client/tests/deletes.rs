@@ -39,9 +39,7 @@ fn a_release_withdraws_a_recreation_that_is_not_yet_written() {
     let mut fixture = Fixture::new(3);
     let lock = fixture.hold("a");
     let _result = fixture.extend(&lock, TTL);
-    for (master, reply) in [(0, 1), (1, 1), (2, -1)] {
-        fixture.exchange(master, &Value::Int(reply));
-    }
+    fixture.exchange_each([EXTENDED, EXTENDED, MISSING]);
 
     let _report = fixture.release(&lock);
     assert_eq!(fixture.commands(2), ["Release a"]);
@@ -57,9 +55,7 @@ fn a_recreated_key_is_deleted_although_its_master_missed_the_attempt_and_the_rel
 
     fixture.connect(2);
     let _extended = fixture.extend(&lock, TTL);
-    for (master, reply) in [(0, 1), (1, 1), (2, -1)] {
-        fixture.exchange(master, &Value::Int(reply));
-    }
+    fixture.exchange_each([EXTENDED, EXTENDED, MISSING]);
     fixture.exchange(2, &Value::Okay);
 
     fixture.reset(2);

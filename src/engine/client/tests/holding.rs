@@ -94,8 +94,6 @@ fn the_key_of_a_fenced_lock_is_recreated_without_its_counter() {
     let (lock, _) = result.try_recv().unwrap().unwrap();
 
     let _extended = fixture.extend(&lock, TTL);
-    for (master, reply) in [(0, 1), (1, 1), (2, -1)] {
-        fixture.exchange(master, &Value::Int(reply));
-    }
+    fixture.exchange_each([EXTENDED, EXTENDED, MISSING]);
     assert_eq!(fixture.commands(2), ["SET a NX PX 30000"]);
 }

@@ -79,9 +79,7 @@ fn a_recreation_is_not_sent_on_the_next_connection() {
     let mut fixture = Fixture::new(3);
     let lock = fixture.hold("a");
     let _result = fixture.extend(&lock, TTL);
-    for (master, reply) in [(0, 1), (1, 1), (2, -1)] {
-        fixture.exchange(master, &Value::Int(reply));
-    }
+    fixture.exchange_each([EXTENDED, EXTENDED, MISSING]);
     assert_eq!(fixture.commands(2), ["SET a NX PX 30000"]);
 
     // A new extension must first prove the quorum again.
@@ -94,9 +92,9 @@ fn a_recreation_does_not_wait_for_a_connection() {
     let mut fixture = Fixture::new(3);
     let lock = fixture.hold("a");
     let _result = fixture.extend(&lock, TTL);
-    fixture.exchange(2, &Value::Int(-1));
+    fixture.exchange(2, &MISSING);
     fixture.reset(2);
-    (0..2).for_each(|master| fixture.exchange(master, &Value::Int(1)));
+    fixture.exchange_each([EXTENDED, EXTENDED]);
 
     fixture.connect(2);
     assert_eq!(fixture.commands(2), ["Extend a 30000"]);
@@ -120,7 +118,7 @@ fn an_extension_waits_for_the_next_connection_and_is_repeated_once() {
             fixture.reconnect(0);
         }
         if is_extended {
-            fixture.exchange(0, &Value::Int(1));
+            fixture.exchange(0, &EXTENDED);
         }
 
         let (outcome, _) = result.try_recv().unwrap().unwrap();

@@ -40,7 +40,7 @@ fn only_a_slow_quorum_of_three_or_more_masters_needs_a_second_round() {
 
 #[test]
 fn a_slow_quorum_counts_only_if_its_keys_are_found_again() {
-    for (found, is_granted) in [(1, true), (0, false), (-1, false)] {
+    for (found, is_granted) in [(EXTENDED, true), (NOT_OURS, false), (MISSING, false)] {
         let mut fixture = patient(3);
         let (_, mut result) = fixture.acquire("a");
         grant_after(&mut fixture, SLOW);
@@ -48,10 +48,10 @@ fn a_slow_quorum_counts_only_if_its_keys_are_found_again() {
         // A later grant might not overlap the first, so it cannot replace a key that is gone.
         fixture.reply(2, vec![Value::Okay]);
         assert_eq!(fixture.commands(2), NOTHING);
-        for (master, reply) in [(0, 1), (1, found)] {
+        for (master, reply) in [(0, EXTENDED), (1, found)] {
             assert!(result.is_empty());
             assert_eq!(fixture.commands(master), ["Extend a 30000"]);
-            fixture.reply(master, vec![Value::Int(reply)]);
+            fixture.reply(master, vec![reply]);
         }
 
         if is_granted {
@@ -133,8 +133,8 @@ fn a_key_is_recreated_on_a_restarted_master_only_if_the_lock_outlasts_any_unchec
         fixture.change_voter(2, |voter| voter.verdict = verdict);
 
         let _result = fixture.extend(&lock, millis(ttl));
-        for (master, reply) in [(2, -1), (0, 1), (1, 1)] {
-            fixture.exchange(master, &Value::Int(reply));
+        for (master, reply) in [(2, MISSING), (0, EXTENDED), (1, EXTENDED)] {
+            fixture.exchange(master, &reply);
         }
 
         let expected = recreates.then(|| format!("SET a NX PX {ttl}"));
