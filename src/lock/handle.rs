@@ -39,7 +39,8 @@ impl Redlock {
     /// Connects to masters by URL, with default settings. For a single master, pass `[url]`.
     ///
     /// Returns once a quorum is connected and identified, or after one second. Unreachable masters
-    /// are retried in the background.
+    /// are retried in the background. Success does not mean that locks are available: a restarted
+    /// server grants none for 60 s.
     ///
     /// The order of the masters must be the same in every process, or contended waits can time out.
     /// So do not pass a `HashSet`.

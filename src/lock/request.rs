@@ -68,6 +68,9 @@ impl Lock {
     ///
     /// Bind the guard to a name, such as `_guard`. `let _ = …` releases it at once.
     ///
+    /// Without [`wait`](Self::wait), there is no limit. A restarted server grants no lock for the
+    /// maximum TTL, 60 s by default, so even a free lock can take that long.
+    ///
     /// # Errors
     /// - [`ErrorKind::GaveUp`]: the [`wait`](Self::wait) timed out; the error describes the
     ///   conflict.
