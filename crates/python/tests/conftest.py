@@ -167,11 +167,12 @@ def older():
 
 
 # A busy host alone can cause these warnings. The tests that are about them use `logged`.
+# The filter has globals of its own: those of `__main__` would then never be destroyed at exit.
 IGNORE_LOAD = """
 import logging
-logging.getLogger("quorumlock").addFilter(
-    lambda record: not str(record.msg).startswith(("still waiting for", "master %s is"))
-)
+logging.getLogger("quorumlock").addFilter(eval(
+    'lambda record: not str(record.msg).startswith(("still waiting for", "master %s is"))', {}
+))
 """
 # Newer versions of Python give these for other libraries' code.
 IGNORE_OLD_CODE = ["-Wignore::DeprecationWarning", "-Wignore::SyntaxWarning"]

@@ -100,7 +100,17 @@ def test_exit_keeps_locks_whose_work_may_still_run(program, fleet, key):
 
 
 def test_destructors_at_exit_release_nothing(program, fleet, key):
-    program("held = redlock.lock(key).__enter__()").finish()
+    code = """
+        import gc
+        blocks = [redlock.lock(key).__enter__()]
+        def destroy():
+            blocks.clear()
+            gc.collect()
+            # A release would reach the masters before these round trips.
+            with redlock.lock(f"{key}:later"):
+                print("destroyed")
+    """
+    program(code, before="import atexit; atexit.register(lambda: destroy())").finish("destroyed\n")
     assert fleet.count(key) >= 2
 
 
