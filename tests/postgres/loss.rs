@@ -106,6 +106,25 @@ async fn a_silent_server_is_noticed_before_the_ttl_is_over() {
     drop(server.await.unwrap());
 }
 
+/// The server keeps the lock of a live session for ever, so only the holder's watchdog can free it.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_stuck_holder_gives_way_after_max_hold_but_not_within_its_validity() {
+    let (database, locks) = locks().await;
+    let other = Locks::connect(database.url()).await.unwrap();
+    let ttl = ms(1_500);
+
+    let watch = Stopwatch::start();
+    let stuck = locks.lock("job").ttl(ttl).max_hold(ms(100));
+    let stuck = stuck.acquire().await.unwrap();
+    let valid_for = watch.elapsed() + stuck.remaining();
+
+    let next = other.lock("job").wait(ms(30_000)).acquire().await;
+    assert!(next.unwrap().is_held());
+    assert!(watch.elapsed() >= valid_for, "{:?}", watch.elapsed());
+    assert_eq!(stuck.loss(), Some(Loss::HeldTooLong));
+}
+
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn a_blocked_runtime_loses_nothing() {

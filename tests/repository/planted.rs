@@ -29,7 +29,7 @@ fn mutations() -> Vec<Mutation> {
     let code = |cell: &str| backticked(cell).concat();
     let mutation = |row: Vec<String>| Mutation {
         description: row[0].clone(),
-        path: format!("src/{}", code(&row[1])),
+        path: code(&row[1]),
         original: code(&row[2]),
         mutated: code(&row[3]),
         tests: backticked(&row[4]),
@@ -37,8 +37,30 @@ fn mutations() -> Vec<Mutation> {
     rows.into_iter().map(mutation).collect()
 }
 
-/// The `cargo test` target that contains this test.
-fn target_of(test: &str) -> Option<String> {
+/// What runs a test.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    /// `cargo test`, with these arguments.
+    Cargo(String),
+    Pytest,
+}
+
+fn target_of(test: &str) -> Option<Target> {
+    match is_python_test(test) {
+        true => Some(Target::Pytest),
+        false => cargo_target_of(test).map(Target::Cargo),
+    }
+}
+
+fn is_python_test(test: &str) -> bool {
+    let signature = format!("def {test}(");
+    let files = fs::read_dir(root().join("crates/python/tests")).expect("Python's tests");
+    files
+        .flatten()
+        .any(|file| fs::read_to_string(file.path()).is_ok_and(|text| text.contains(&signature)))
+}
+
+fn cargo_target_of(test: &str) -> Option<String> {
     let signature = format!("fn {test}(");
     let files = sources(&["src", "crates", "tests"]);
     let file = files.iter().find(|file| file.text.contains(&signature))?;
@@ -48,8 +70,12 @@ fn target_of(test: &str) -> Option<String> {
         ("src", "quorum") => Some(format!("{core_only} --lib")),
         ("src", _) => Some("-p quorumlock --features testing --lib".to_owned()),
         ("tests", "redlock") => Some("-p quorumlock --features testing --test redlock".to_owned()),
+        ("tests", "postgres") => {
+            Some("-p quorumlock --features postgres --test postgres".to_owned())
+        }
         ("tests", name) => Some(format!("{core_only} --test {name}")),
         ("crates", "lab") => Some("--profile simulation -p quorumlock-lab --lib".to_owned()),
+        ("crates", "cli") => Some("-p quorumlock-cli --test cli".to_owned()),
         _ => None,
     }
 }
@@ -113,33 +139,57 @@ fn every_planted_mistake_is_caught() {
 
 /// Runs `tests` in the copy, and returns those that fail.
 fn failing_tests(copy: &Path, tests: &[String]) -> Vec<String> {
-    let mut by_target: BTreeMap<String, Vec<&String>> = BTreeMap::new();
+    let mut by_target: BTreeMap<Target, Vec<&str>> = BTreeMap::new();
     for test in tests {
         let target = target_of(test).expect("the test exists");
         by_target.entry(target).or_default().push(test);
     }
+
     let mut failing = Vec::new();
     for (target, tests) in by_target {
-        let mut command = cargo_in(copy);
-        command.arg("test").args(target.split(' ')).arg("--");
-        command.arg("--include-ignored").args(&tests);
-        let output = command.output().expect("cargo can be run");
-        let stdout = String::from_utf8_lossy(&output.stdout);
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(stdout.contains("test result: "), "{stderr}");
-        let failed = |test: &str| {
-            let line = format!("{test} ... FAILED");
-            stdout.lines().any(|printed| printed.ends_with(&line))
+        let printed = run_tests(copy, &target, &tests);
+        let failed = |test: &&str| {
+            printed.lines().any(|line| match target {
+                Target::Cargo(_) => line.ends_with(&format!("{test} ... FAILED")),
+                Target::Pytest => line.contains(&format!("::{test} FAILED")),
+            })
         };
-        failing.extend(tests.into_iter().filter(|test| failed(test)).cloned());
+        failing.extend(tests.into_iter().filter(failed).map(str::to_owned));
     }
     failing
+}
+
+/// Returns the output, which has a line for each test. Panics if the tests could not be built.
+fn run_tests(copy: &Path, target: &Target, tests: &[&str]) -> String {
+    let (output, proof) = match target {
+        Target::Cargo(arguments) => {
+            let mut cargo = cargo_in(copy);
+            cargo.arg("test").args(arguments.split(' '));
+            cargo.args(["--", "--include-ignored"]).args(tests);
+            (cargo.output(), "test result: ")
+        }
+        Target::Pytest => {
+            let mut dev = command_in(copy, &copy.join("crates/python/dev"));
+            dev.args(["test", "--verbose", "--color=no", "-k", &tests.join(" or ")]);
+            (dev.output(), "[100%]")
+        }
+    };
+
+    let output = output.expect("the tests can be started");
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stdout.contains(proof), "{stdout}{stderr}");
+    stdout
 }
 
 /// Cargo in a copy of the sources. It builds in that copy: in a shared folder, it would take a mutated
 /// build for that of the original sources.
 pub(crate) fn cargo_in(copy: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO"));
+    command_in(copy, Path::new(env!("CARGO")))
+}
+
+fn command_in(copy: &Path, program: &Path) -> Command {
+    let mut command = Command::new(program);
     command.current_dir(copy);
     // The outer Cargo's variables would cause rebuilds in the inner one.
     for (name, _) in env::vars_os() {
@@ -151,7 +201,7 @@ pub(crate) fn cargo_in(copy: &Path) -> Command {
     command
 }
 
-/// Copies the source tree, without `target` and `.git`.
+/// Copies the source tree, without `.git`, `target` and Python's link into that.
 pub(crate) fn copy_sources(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     // A leftover `a.rs` would clash with a new `a/mod.rs`.
@@ -169,7 +219,7 @@ pub(crate) fn copy_sources(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let name = entry.file_name();
-        if name == "target" || name == ".git" {
+        if name == "target" || name == ".git" || name == "_native.abi3.so" {
             continue;
         }
         let (path, copy) = (entry.path(), to.join(&name));

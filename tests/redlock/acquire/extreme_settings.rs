@@ -128,6 +128,19 @@ async fn case_30_waits_and_holds_at_their_limits() {
     assert!(redlock.close(Duration::MAX).await.is_empty());
 }
 
+#[tokio::test]
+async fn case_30_the_configured_drift_shortens_the_validity() {
+    let fleet = Fleet::start(3);
+    let builder = patient().masters(fleet.urls()).drift_ppm(200_000);
+    let redlock = builder.connect().await.unwrap();
+
+    let guard = redlock.lock("a").ttl(secs(30)).acquire().await.unwrap();
+    assert!(guard.remaining() <= secs(24), "{:?}", guard.remaining());
+
+    guard.release().await.unwrap();
+    fleet.assert_no_key("a", SHORTLY);
+}
+
 /// An extension adds the drift allowance to the requested validity, including the drift of what it
 /// adds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

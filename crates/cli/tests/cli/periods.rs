@@ -67,6 +67,19 @@ fn a_job_that_traps_a_signal_is_not_recorded_wherever_it_was_sent() {
 }
 
 #[test]
+fn a_job_that_traps_the_term_after_a_loss_is_not_recorded() {
+    let fleet = Fleet::start(1);
+    let delete = format!("redis-cli -u {} DEL job >/dev/null", fleet[0].url());
+
+    for (limit, first) in [("--max-hold 1s", "true"), ("", &delete)] {
+        let script = format!("{EXIT_0_ON_SIGNAL}; {first}; {LOOP_FOREVER}");
+        let report = job(&fleet, &format!("--ttl 3s {limit} --report -"), &script).report();
+        assert_due(&fleet, first);
+        assert_eq!(report["outcome"], "lost", "{first}");
+    }
+}
+
+#[test]
 fn a_job_that_traps_ctrl_c_at_a_terminal_is_not_recorded() {
     let fleet = Fleet::start(1);
     let mut shell = Shell::start(&fleet);
