@@ -1,9 +1,9 @@
 //! Idle connections that the path has dropped without a word, and a slow server, which resembles that.
 
-use crate::pool::{hold, relay_to};
+use crate::pool::{hold, relay_to, relayed_database};
 use crate::{RESPONSE_TIMEOUT, ms};
 use quorumlock::postgres::Locks;
-use quorumlock_masters::{Postgres, Relay, Rule};
+use quorumlock_masters::{Close, Postgres, Relay, Rule};
 use std::time::Duration;
 
 /// The number of idle connections that a handle keeps by default.
@@ -54,4 +54,24 @@ async fn a_short_stall_costs_no_idle_connection() {
 
     relay.refuse(true);
     hold(&locks, IDLE - 1).await;
+}
+
+/// The connection closes only when a request is on its way, as when a proxy has forgotten it.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_connection_that_turns_out_to_be_closed_is_replaced() {
+    let (_database, relay, url) = relayed_database();
+    let locks = Locks::connect(url).await.unwrap();
+    let close = async || {
+        relay.cut(Close::Finish);
+        relay.heal();
+    };
+
+    relay.answers(Rule::Hold);
+    let (holders, ()) = tokio::join!(biased; locks.holders("job"), close());
+    assert!(holders.unwrap().is_empty());
+
+    relay.answers(Rule::Hold);
+    let (guard, ()) = tokio::join!(biased; locks.lock("job").try_acquire(), close());
+    assert!(guard.unwrap().is_held());
 }

@@ -1,7 +1,7 @@
 //! Logins that are slow, for lack of processor time or because the server is distant.
 
 use crate::ms;
-use crate::pool::{hold, relay_to};
+use crate::pool::{hold, relay_to, relayed_database};
 use crate::support::{completes, eventually, secs};
 use quorumlock::postgres::tokio_postgres::NoTls;
 use quorumlock::postgres::tokio_postgres::tls::{MakeTlsConnect, NoTlsStream};
@@ -166,4 +166,19 @@ async fn a_burst_fails_while_the_server_is_silent_or_down() {
     }
     server.restart();
     hold(&locks, 10).await;
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_request_does_not_inherit_a_login_that_hangs() {
+    let (_database, relay, url) = relayed_database();
+    let locks = Locks::connect(url + "?sslmode=disable").await.unwrap();
+    let _uses_the_only_session = hold(&locks, 1).await;
+
+    relay.answers(Rule::Drop);
+    locks.lock("job").wait(ms(100)).acquire().await.unwrap_err();
+    // A login is shared while it is younger than this.
+    sleep(ms(100)).await;
+    relay.heal();
+    assert!(locks.lock("job").try_acquire().await.unwrap().is_held());
 }

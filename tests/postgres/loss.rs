@@ -1,10 +1,18 @@
 //! Loss: sessions that end, servers that restart or fall silent, threads that are blocked.
 
+use crate::pool::relayed_database;
+use crate::support::{PATIENCE, completes};
+use crate::waiting::until;
 use crate::{RESPONSE_TIMEOUT, client, locks, ms};
+use futures_util::FutureExt;
 use quorumlock::postgres::Locks;
 use quorumlock::{Loss, Released, RunError};
 use quorumlock_masters::Postgres;
-use quorumlock_masters::{Stopwatch, pause};
+use quorumlock_masters::{Rule, Stopwatch, pause};
+
+/// Ends all other sessions of the database.
+const END_OTHERS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+    WHERE datname = current_database() AND pid <> pg_backend_pid()";
 
 #[tokio::test]
 #[ignore = "needs postgres"]
@@ -38,26 +46,63 @@ async fn terminated_session_is_reported_at_once() {
     );
 }
 
-/// The release may be sent before the end of the session is noticed.
+/// A busy host may delay any one signal. Two prompt ones in a row cannot both come from the handle's
+/// periodic work.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn the_end_of_a_session_wakes_the_holder_of_a_new_lock() {
+    let (database, locks) = locks().await;
+    let admin = client(database.url()).await;
+    let is_prompt = async || {
+        let guard = locks.lock("job").acquire().await.unwrap();
+        let watch = Stopwatch::start();
+        let (loss, ended) = tokio::join!(biased; guard.lost(), admin.batch_execute(END_OTHERS));
+        ended.unwrap();
+        assert_eq!(loss, Loss::SessionEnded);
+        watch.elapsed() < ms(50)
+    };
+
+    let twice = async { while !(is_prompt().await && is_prompt().await) {} };
+    tokio::time::timeout(PATIENCE, twice).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_release_wakes_those_who_await_the_end() {
+    let (_database, locks) = locks().await;
+    let guard = locks.lock("job").acquire().await.unwrap();
+    let held = guard.held();
+
+    let both = async { tokio::join!(biased; held.ended(), guard.release()) };
+    let (loss, released) = completes(both).await;
+    assert_eq!((loss, released.unwrap()), (None, Released::WasOurs));
+    assert!(held.changed().now_or_never().is_some());
+}
+
+/// The relay holds back the end of the session until the release has begun.
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn release_reports_a_session_that_ended_during_short_work() {
-    let (database, locks) = locks().await;
+    let (database, relay, url) = relayed_database();
+    let locks = Locks::connect(url).await.unwrap();
     let admin = client(database.url()).await;
-    // The work below repeats this statement until no session holds the lock.
-    let end = "SELECT count(pg_terminate_backend(pid)) FROM pg_locks WHERE locktype = 'advisory' AND \
-               database = (SELECT oid FROM pg_database WHERE datname = current_database())";
-    let end = admin.prepare(end).await.unwrap();
-    for _ in 0..20 {
-        let work = locks.lock("job").run(async |_| {
-            while admin.query_one(&end, &[]).await.unwrap().get::<_, i64>(0) > 0 {}
-        });
-        let reported = work.await;
-        assert!(
-            matches!(reported, Err(RunError::Lost { .. })),
-            "{reported:?}"
-        );
-    }
+    let (finish, finished) = tokio::sync::oneshot::channel();
+
+    let work = locks.lock(1).run(async |_| {
+        relay.both(Rule::Hold);
+        admin.batch_execute(END_OTHERS).await.unwrap();
+        until(&admin, "pg_try_advisory_lock(1)").await;
+        finish.send(()).unwrap();
+    });
+    let deliver = async {
+        finished.await.unwrap();
+        relay.answers(Rule::Pass);
+    };
+    let (reported, ()) = tokio::join!(work, deliver);
+    assert!(
+        matches!(reported, Err(RunError::Lost { .. })),
+        "{reported:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,7 +4,7 @@ use crate::support::{completes, eventually, secs};
 use crate::{client, ms};
 use quorumlock::postgres::tokio_postgres::Client;
 use quorumlock::postgres::{Guard, Locks};
-use quorumlock_masters::{Postgres, Relay, Rule};
+use quorumlock_masters::{Database, Postgres, Relay, Rule};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -41,6 +41,15 @@ pub(crate) fn relay_to(server: &Postgres) -> (Relay, String) {
     let relay = Relay::to(server.address());
     let url = format!("postgres://postgres@{}/postgres", relay.address());
     (relay, url)
+}
+
+/// A fresh database of the shared server, a relay to that server, and the URL that leads through it.
+pub(crate) fn relayed_database() -> (Database, Relay, String) {
+    let server = Postgres::shared();
+    let (database, relay) = (server.database(), Relay::to(server.address()));
+    let (direct, relayed) = (server.address().to_string(), relay.address().to_string());
+    let url = database.url().replace(&direct, &relayed);
+    (database, relay, url)
 }
 
 #[tokio::test]
@@ -341,4 +350,38 @@ async fn writers_behind_readers_make_no_room() {
     let _holder = locks.lock("job").acquire().await.unwrap();
     locks.lock("job").wait(secs(3)).acquire().await.unwrap_err();
     assert_eq!(waiting(&reader).await, writers);
+}
+
+/// Statements wait for longer and longer, in the end for a minute.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_waiter_cancels_its_statement_for_a_request_that_lacks_a_connection() {
+    let server = Postgres::start();
+    let locks = Locks::builder(server.url()).connection_limit(1);
+    let (locks, holder) = (locks.connect().await.unwrap(), client(&server.url()).await);
+    let lock = "SELECT pg_advisory_lock(1)";
+    holder.batch_execute(lock).await.unwrap();
+    let _waiter = tokio::spawn(locks.lock(1).acquire());
+
+    completes(async {
+        while !server.log().contains("due to user request") {
+            locks.lock(2).run(async |_| ()).await.unwrap();
+        }
+    })
+    .await;
+}
+
+/// The wait may be too short for a login, but the default limit must not be what refuses it.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_very_short_wait_exceeds_the_default_limit() {
+    let server = Postgres::start();
+    server.sql("CREATE USER app CONNECTION LIMIT 2").unwrap();
+    let locks = Locks::connect(server.url().replace("postgres@", "app@"));
+    let locks = locks.await.unwrap();
+    let _reaches_the_limit = hold(&locks, 1).await;
+
+    let result = locks.lock("job").wait(ms(100)).acquire().await;
+    let is_limited = |error: &quorumlock::Error| error.to_string().contains("connection_limit");
+    assert!(!result.as_ref().is_err_and(is_limited), "{result:?}");
 }

@@ -1,14 +1,33 @@
 //! Waiting on the server: hand-over, giving up, being dropped, and all of these at once.
 
+use crate::pool::relayed_database;
+use crate::standby::{COMMITS, LOCKS, reaches, without_its_standby};
 use crate::support::completes;
 use crate::{RESPONSE_TIMEOUT, client, locks, ms, signal};
 use quorumlock::postgres::Locks;
+use quorumlock::postgres::tokio_postgres::Client;
 use quorumlock_masters::{Database, Postgres, Rule, Stopwatch, eventually};
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::time::timeout;
+
+/// The condition that a session of the database waits for an advisory lock.
+pub(crate) const HAS_WAITER: &str = "EXISTS (SELECT FROM pg_stat_activity \
+    WHERE datname = current_database() AND wait_event = 'advisory')";
+
+/// Waits until an SQL condition is true.
+pub(crate) async fn until(session: &Client, condition: &str) {
+    let query = format!("SELECT {condition}");
+    let is_true = async || -> bool { session.query_one(&query, &[]).await.unwrap().get(0) };
+    completes(async {
+        while !is_true().await {
+            tokio::time::sleep(ms(2)).await;
+        }
+    })
+    .await;
+}
 
 /// Waits until this many sessions of the database are blocked on a lock.
 fn waiting_on_the_server(database: &Database, wanted: &str) {
@@ -317,4 +336,93 @@ async fn a_wait_that_ends_in_an_attempt_says_why_those_before_it_failed() {
     let error = locks.lock("job").wait(ms(1_000)).acquire().await;
     let error = error.unwrap_err().to_string();
     assert!(error.contains("53300 too many clients"), "{error}");
+}
+
+/// Without idle connections, the wait runs in a session that the first try has not prepared.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_wait_in_a_new_session_sets_the_tcp_timeouts() {
+    let database = Postgres::shared().database();
+    let locks = Locks::builder(database.url()).keep_idle(ms(0));
+    let (locks, holder) = (locks.connect().await.unwrap(), client(database.url()).await);
+    let lock = "SELECT pg_advisory_lock(1)";
+    holder.batch_execute(lock).await.unwrap();
+    let waiter = tokio::spawn(locks.lock(1).acquire());
+    until(&holder, HAS_WAITER).await;
+
+    drop(holder);
+    let guard = completes(waiter).await.unwrap().unwrap();
+    assert!(!guard.loss_may_be_late());
+}
+
+/// Without PL/pgSQL, no timeout of the server ends the commit of a token. Nor does a disconnect.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_fenced_try_that_is_dropped_while_it_awaits_a_standby_leaves_no_lock() {
+    let server = without_its_standby();
+    let set_up = "SET synchronous_commit = local; DROP EXTENSION plpgsql";
+    server.sql(set_up).unwrap();
+    let locks = Locks::connect(server.url()).await.unwrap();
+    let request = tokio::spawn(locks.lock("job").fenced().try_acquire());
+    reaches(&server, COMMITS, "1").await;
+
+    request.abort();
+    reaches(&server, LOCKS, "0").await;
+
+    // The session is not reused, since a late cancellation could hit its next request.
+    let sessions =
+        "SELECT count(*) - 1 FROM pg_stat_activity WHERE backend_type = 'client backend'";
+    reaches(&server, sessions, "0").await;
+}
+
+/// A writer's statement behind readers would last for ten minutes.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_writer_behind_readers_notices_that_the_server_is_gone() {
+    let (database, relay, url) = relayed_database();
+    let locks = Locks::connect(url).await.unwrap();
+    let reader = client(database.url()).await;
+    let read = "SELECT pg_advisory_lock_shared(1)";
+    reader.batch_execute(read).await.unwrap();
+    let (sender, mut is_unreachable) = tokio::sync::watch::channel(false);
+    let writer = locks.lock(1).on_refusal(move |error| {
+        sender.send_replace(error.is_unreachable());
+    });
+    let _writer = tokio::spawn(writer.acquire());
+    until(&reader, HAS_WAITER).await;
+
+    relay.answers(Rule::Drop);
+    relay.refuse(true);
+    let noticed = is_unreachable.wait_for(|is_unreachable| *is_unreachable);
+    assert!(completes(noticed).await.is_ok());
+}
+
+/// Waiters consult `pg_locks` when they are writers behind readers, or compete for a place.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn waits_outlast_the_loss_of_access_to_pg_locks() {
+    let server = Postgres::start();
+    server.sql("CREATE USER app").unwrap();
+    let locks = Locks::builder(server.url().replace("postgres@", "app@"));
+    let locks = locks.connection_limit(2).connect().await.unwrap();
+    let reader = client(&server.url()).await;
+    let read = "SELECT pg_advisory_lock_shared(1), pg_advisory_lock_shared(2)";
+    reader.batch_execute(read).await.unwrap();
+    let first = tokio::spawn(locks.lock(1).run(async |_| ()));
+    until(&reader, HAS_WAITER).await;
+    let since = "SELECT clock_timestamp()::text";
+    let since: String = reader.query_one(since, &[]).await.unwrap().get(0);
+
+    let revoke = "REVOKE SELECT ON pg_locks FROM PUBLIC";
+    reader.batch_execute(revoke).await.unwrap();
+    let second = tokio::spawn(locks.lock(2).run(async |_| ()));
+    let waits_anew = format!(
+        "EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'advisory' AND query_start > '{since}')"
+    );
+    until(&reader, &waits_anew).await;
+
+    drop(reader);
+    for waiter in [first, second] {
+        completes(waiter).await.unwrap().unwrap();
+    }
 }
