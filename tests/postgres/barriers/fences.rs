@@ -151,6 +151,7 @@ async fn each_resource_has_numbers_of_its_own_whatever_its_name() {
         .await
         .unwrap_err();
     assert!(matches!(other, Refused::OtherResource { .. }), "{other}");
+    assert!(!other.is_stale());
     transaction.commit().await.unwrap();
     let known = ledger
         .database
@@ -203,4 +204,21 @@ async fn cleaning_up_waits_for_no_holder_that_is_at_work() {
     writing.commit().await.unwrap();
     let late = write(&mut holder, LEVELS[0], &proof(33, "t")).await;
     assert!(late.unwrap_err().is_stale(), "nothing of it was forgotten");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_fence_is_as_old_as_its_latest_write() {
+    let ledger = Ledger::open().await;
+    let mut client = ledger.client().await;
+    let old =
+        "INSERT INTO quorumlock.fences VALUES ('account:7', 33, 't', now() - interval '40 days')";
+    ledger.database.sql(old).unwrap();
+    let written = write(&mut client, LEVELS[0], &proof(34, "t")).await;
+    written.unwrap();
+
+    let month = Duration::from_secs(30 * 86_400);
+    assert_eq!(barriers::forget(&client, month).await.unwrap(), 0);
+    let late = write(&mut client, LEVELS[0], &proof(33, "t")).await;
+    assert!(late.unwrap_err().is_stale());
 }

@@ -289,3 +289,42 @@ async fn installations_at_the_same_time_do_not_meet() {
         .await
         .unwrap();
 }
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_result_is_stored_under_its_own_key_and_returned() {
+    let ledger = Ledger::open().await;
+    for (call, expected) in [
+        ("once('plain', 'p')", "t|"),
+        ("once('stored', 'p')", "t|"),
+        ("store('stored', 'receipt 1')", "receipt 1"),
+        ("once('known', 'p', 'receipt 2')", "t|receipt 2"),
+        ("once('plain', 'p')", "f|"),
+        ("once('stored', 'p')", "f|receipt 1"),
+    ] {
+        let query = format!("SELECT * FROM quorumlock.{call}");
+        assert_eq!(ledger.database.sql(&query).unwrap(), expected, "{call}");
+    }
+}
+
+/// Otherwise the work would be skipped as a repeat, although neither its payload nor its result is known.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_key_that_is_forgotten_during_a_claim_is_claimed_anew() {
+    let ledger = Ledger::open().await;
+
+    // The trigger runs after the claim has met the old key, and before it reads that key.
+    let setup = "SELECT quorumlock.once('k', 'an old payment');
+        UPDATE quorumlock.keys SET claimed = now() - interval '40 days';
+        CREATE FUNCTION janitor() RETURNS trigger LANGUAGE plpgsql
+            AS $$ BEGIN PERFORM quorumlock.forget('30 days'); RETURN NULL; END $$;
+        CREATE TRIGGER janitor AFTER INSERT ON quorumlock.keys EXECUTE FUNCTION janitor()";
+    ledger.database.sql(setup).unwrap();
+
+    let mut client = ledger.client().await;
+    for expected in [Once::First, Once::Again(Some("r".into()))] {
+        let payment = client.transaction().await.unwrap();
+        let once = barriers::commit_once(payment, "k", "p", "r").await;
+        assert_eq!(once.unwrap(), expected);
+    }
+}

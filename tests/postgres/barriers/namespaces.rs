@@ -26,6 +26,7 @@ async fn each_namespace_has_its_own_holders() {
         ("a:", "b"),
         ("a", ":b"),
         ("", r#"\x"a":b"#),
+        ("", r#""a":b"#),
         (r#"a":"#, "b"),
         ("a", r#"":b"#),
     ];
