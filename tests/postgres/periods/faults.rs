@@ -2,8 +2,10 @@
 
 use super::{day, runs};
 use crate::standby::{COMMITS, LOCKS, reaches, without_its_standby};
-use crate::support::{completes, ms, secs};
+use crate::support::{completes, ms, passed_in_subprocess, secs};
 use crate::{client, locks};
+use fork::Fork;
+use futures_util::FutureExt;
 use quorumlock::postgres::Locks;
 use quorumlock::{Job, Period, PeriodState, Released};
 use quorumlock_masters::{Close, Postgres, Relay};
@@ -208,5 +210,27 @@ async fn sessions_that_end_at_any_statement_never_repeat_a_recorded_job() {
             true => assert!(ran <= 1, "day {number} ran {ran} times"),
             false => assert!(ran >= 1, "day {number} was skipped"),
         }
+    }
+}
+
+/// The child lacks the handle's thread, so it must not wait for that.
+#[test]
+#[ignore = "needs postgres"]
+fn a_forked_child_finds_no_period_due() {
+    if passed_in_subprocess() {
+        return;
+    }
+    let server = Postgres::start();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let locks = runtime.block_on(Locks::connect(server.url())).unwrap();
+    let guard = runtime.block_on(locks.lock("job").acquire()).unwrap();
+
+    match fork::fork().unwrap() {
+        Fork::Child => {
+            let checked = guard.begin_period(day(1)).now_or_never();
+            let is_lost = matches!(checked, Some(Err(error)) if error.is_lost());
+            std::process::exit(i32::from(!is_lost));
+        }
+        Fork::Parent(child) => assert_eq!(fork::waitpid(child).unwrap(), 0),
     }
 }

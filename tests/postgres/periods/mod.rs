@@ -2,6 +2,7 @@
 //! Redis shares.
 
 mod faults;
+mod races;
 mod roles;
 
 use crate::support::{eventually, ms, secs};
@@ -34,10 +35,11 @@ async fn each_lock_number_has_one_row() {
     let (database, locks) = locks().await;
     let long = "long".repeat(5_000);
     let hostile = "'); DROP TABLE t; $$ \\ ü\0";
-    let keys: [Key; 6] = [
+    let keys: [Key; 7] = [
         42.into(),
         "42".into(),
         (0, 42).into(),
+        (1, 42).into(),
         (-1).into(),
         long.into(),
         hostile.into(),
