@@ -57,3 +57,12 @@ async fn connecting_logs_no_error_on_the_server() {
     locks.lock("job").run(async |_| ()).await.unwrap();
     assert!(!server.log().contains("ERROR"), "{}", server.log());
 }
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_role_that_may_not_use_plpgsql_gets_fencing_tokens() {
+    let revoke = "REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC";
+    let (_server, locks) = denying("pg_roles", revoke).await;
+    let guard = completes(locks.lock("job").fenced().acquire()).await;
+    assert!(guard.unwrap().fence().is_some());
+}

@@ -1,7 +1,8 @@
 //! Unsupported setups and input are rejected with a cause and a remedy.
 #![expect(clippy::panic, reason = "another answer fails the test")]
 
-use crate::ms;
+use crate::support::completes;
+use crate::{locks, ms};
 use quorumlock::postgres::Locks;
 use quorumlock::{Answer, Error, ErrorKind, FaultKind};
 use quorumlock_masters::{Database, PgBouncer, Postgres};
@@ -96,6 +97,23 @@ async fn invalid_input_is_rejected_without_a_query() {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn lookups_reject_an_invalid_name_and_a_closed_handle() {
+    let (_database, locks) = locks().await;
+    assert!(locks.holders("").await.unwrap_err().is_bad_input());
+    assert!(locks.last_period("").await.unwrap_err().is_bad_input());
+
+    locks.close(ms(0)).await;
+    for error in [
+        locks.holders("job").await.unwrap_err(),
+        locks.last_period("job").await.unwrap_err(),
+        quorumlock::__private::list_locks(&locks).await.unwrap_err(),
+    ] {
+        assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
+    }
+}
+
 /// A missing password is a permanent error, and no error leaks part of a password.
 #[tokio::test]
 #[ignore = "needs postgres"]
@@ -164,7 +182,7 @@ async fn a_longest_ttl_that_is_no_time_is_refused_by_its_name() {
 
 /// A database that imitates another server version or platform: `function` shadows the built-in
 /// function of the same name.
-fn disguise(function: &str) -> Database {
+pub(crate) fn disguise(function: &str) -> Database {
     let database = Postgres::shared().database();
     let path = "ALTER DATABASE test SET search_path = public, pg_catalog";
     let name = database.url().rsplit('/').next().unwrap();
@@ -216,4 +234,39 @@ async fn silent_host_does_not_block_later_hosts() {
     let locks = locks.connect().await.unwrap();
     let guard = locks.lock("job").wait(ms(4_000)).acquire().await.unwrap();
     guard.release().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_builders_connect_timeout_overrides_that_of_the_url() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    let url = format!("postgres://app@{address}/app?sslmode=disable&connect_timeout=600");
+    let builder = Locks::builder(url).connect_timeout(ms(50));
+
+    let locks = completes(builder.connect()).await.unwrap();
+    let error = completes(locks.holders("job")).await.unwrap_err();
+    assert_eq!(fault(&error), FaultKind::Timeout, "{error}");
+}
+
+/// The TCP host makes `sslmode` count, and offers no TLS. A Unix socket never has any.
+#[cfg(feature = "tls")]
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_unix_socket_beside_a_tcp_host_needs_no_tls() {
+    #[expect(
+        deprecated,
+        reason = "ring builds for every target with only a C compiler"
+    )]
+    drop(rustls::crypto::ring::default_provider().install_default());
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_str().unwrap();
+    std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
+    let server = Postgres::builder().setting("unix_socket_directories", path);
+    let server = server.start().unwrap();
+
+    let port = server.port();
+    let settings = format!("host={path},127.0.0.1 port={port} user=postgres sslmode=require");
+    let locks = Locks::connect(settings).await.unwrap();
+    let guard = completes(locks.lock("job").acquire()).await.unwrap();
+    assert!(guard.is_held());
 }

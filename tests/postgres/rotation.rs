@@ -1,5 +1,6 @@
 //! Passwords that change while a handle is in use, and the samples of a refused one.
 
+use crate::pool::relay_to;
 use crate::support::{completes, eventually, ms, secs};
 use quorumlock::__private;
 use quorumlock::config::Credentials;
@@ -7,6 +8,7 @@ use quorumlock::postgres::{Builder, Locks};
 use quorumlock::samples::Buffer;
 use quorumlock_masters::Postgres;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -236,4 +238,86 @@ async fn a_wait_that_ends_blames_the_provider_only_if_a_login_needs_it() {
 
     let error = locks.lock("a").wait(secs(2)).acquire().await.unwrap_err();
     assert!(error.to_string().contains("the provider"), "{error}");
+}
+
+/// The handle has never logged in, so no allowance for a late rotation applies.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_wait_outlasts_a_provider_that_fails_after_its_token_has_expired() {
+    let (server, _) = server_with_passwords();
+    let (relay, url) = relay_to(&server);
+    let (vault, secret) = watch::channel(Some("expired"));
+    let builder = Locks::builder(url.replace("postgres@", "app@")).credentials(move |_| {
+        let password = *secret.borrow();
+        async move { Ok(Credentials::new("", password.ok_or("the vault is sealed")?)) }
+    });
+    relay.refuse(true);
+    let locks = builder.connect().await.unwrap();
+
+    vault.send_replace(None);
+    relay.heal();
+    let lock = locks.lock("job").on_refusal(move |error| {
+        if error.to_string().contains("sealed") {
+            vault.send_replace(Some("first"));
+        }
+    });
+    assert!(completes(lock.acquire()).await.unwrap().is_held());
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn an_outage_of_the_server_does_not_make_a_login_await_the_provider() {
+    let (relay, url) = relay_to(Postgres::shared());
+    let (vault, builder) = with_vault(url, Some("first"));
+    let builder = builder.keep_idle(Duration::ZERO);
+    let locks = builder.connect_timeout(secs(600)).connect().await.unwrap();
+
+    vault.send_replace(None);
+    relay.refuse(true);
+    let error = completes(locks.holders("outage")).await.unwrap_err();
+    assert!(error.is_unreachable(), "{error}");
+
+    relay.heal();
+    let guard = completes(locks.lock("outage").acquire()).await;
+    assert!(guard.unwrap().is_held());
+}
+
+/// The default database is named after the user, and each database has locks of its own.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_provider_needs_the_database_in_the_url() {
+    let url = format!("postgres://postgres@{}", Postgres::shared().address());
+    let (_vault, builder) = with_vault(url, Some("first"));
+    let error = builder.connect().await.unwrap_err();
+    assert!(error.is_bad_configuration(), "{error}");
+    assert!(error.to_string().contains("put the database"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn the_password_file_is_read_again_and_its_localhost_matches_a_unix_socket() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().to_str().unwrap();
+    fs::set_permissions(path, PermissionsExt::from_mode(0o777)).unwrap();
+    let server = Postgres::builder().setting("unix_socket_directories", path);
+    let server = server.start().unwrap();
+    let rules = "host all postgres all trust\nlocal all all password\n";
+    fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
+    server.restart();
+
+    let file = format!("{path}/passwords");
+    let rotate = |password: &str| {
+        let alter = format!("ALTER USER postgres PASSWORD '{password}'");
+        server.sql(&alter).unwrap();
+        fs::write(&file, format!("localhost:*:*:postgres:{password}")).unwrap();
+        fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).unwrap();
+    };
+    rotate("first");
+    let port = server.port();
+    let settings = format!("host={path} port={port} user=postgres passfile={file}");
+    let locks = Locks::connect(settings).await.unwrap();
+    let _uses_the_only_session = completes(locks.lock(1).acquire()).await.unwrap();
+
+    rotate("second");
+    assert!(completes(locks.lock(2).acquire()).await.unwrap().is_held());
 }

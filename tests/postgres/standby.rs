@@ -83,6 +83,11 @@ async fn a_commit_that_an_administrator_cancels_yields_no_token() {
     .await;
     let error = request.await.unwrap().unwrap_err();
     assert!(error.to_string().contains("berlin"), "{error}");
+
+    // The warning does not count against the session's later commits.
+    standby_is_removed(&server);
+    let guard = completes(locks.lock("job").fenced().acquire()).await;
+    assert!(guard.unwrap().fence().is_some());
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ mod pgpool;
 mod stand_in;
 
 use crate::pool::hold;
+use crate::standby::LOCKS;
 use crate::support::completes;
 use quorumlock::postgres::Locks;
 use quorumlock_masters::Postgres;
@@ -33,6 +34,11 @@ async fn a_pooler_that_repeats_our_options_is_refused_in_transaction_mode() {
         let message = error.to_string();
         assert!(message.contains("behind a connection pooler"), "{message}");
         assert!(message.contains(evidence), "{message}");
+
+        // The pooler's backends outlive the probe. Only one that it cannot reach again keeps its key.
+        if matches!(mode, Mode::LastUsed) {
+            assert_eq!(server.sql(LOCKS).unwrap(), "0");
+        }
     }
     assert!(!server.log().contains("pg_advisory_unlock_all"));
 }
@@ -117,4 +123,36 @@ async fn direct_sessions_are_not_probed() {
         assert!(locks.take_notices().is_empty());
     }
     assert!(!server.log().contains(PROBE));
+}
+
+/// The refusal has a code of the pooler's own, and is not the cause of the failure.
+#[cfg(feature = "tls")]
+#[tokio::test]
+async fn a_broken_handshake_with_a_pooler_that_refuses_plaintext_is_the_reported_fault() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    const TLS_REQUEST: [u8; 4] = 80_877_103_u32.to_be_bytes();
+    const REFUSAL: &[u8] = b"E\0\0\0\x21SFATAL\0C08P01\0MSSL required\0\0";
+
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("postgres://app@{}/app", listener.local_addr().unwrap());
+    let answer = async |mut client: tokio::net::TcpStream| {
+        let length = usize::try_from(client.read_u32().await?).unwrap();
+        let mut request = vec![0; length - 4];
+        client.read_exact(&mut request).await?;
+        match request == TLS_REQUEST {
+            true => client.write_all(b"S").await,
+            false => client.write_all(REFUSAL).await,
+        }
+    };
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(answer(client));
+        }
+    });
+
+    let locks = Locks::connect(url).await.unwrap();
+    let error = locks.holders("job").await.unwrap_err();
+    assert!(error.is_unreachable(), "{error}");
+    assert!(!error.to_string().contains("SSL required"), "{error}");
 }
