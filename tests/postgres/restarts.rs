@@ -101,7 +101,8 @@ async fn a_server_that_recovers_from_a_crashed_session_does_not_either() {
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn a_server_whose_data_are_new_gives_locks_at_once() {
-    let ages = Postgres::builder().setting("quorumlock.longest_ttl", "100 years");
+    // The cached data directory is younger than this, but one that was dated 1970 would be older.
+    let ages = Postgres::builder().setting("quorumlock.longest_ttl", "10 years");
     let server = ages.start().unwrap();
     let locks = Locks::connect(server.url()).await.unwrap();
     let guard = locks.lock("job").try_acquire().await.unwrap();
