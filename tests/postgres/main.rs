@@ -10,13 +10,17 @@
 
 mod barriers;
 mod cancelled_statement;
+mod closing;
 mod failover;
+mod faulty_functions;
+mod fork;
 mod hardened;
 mod idle;
 #[cfg(feature = "tls")]
 mod libpq;
 #[cfg(feature = "tracing")]
 mod log_events;
+mod login_errors;
 mod logins;
 mod loss;
 mod operations;
@@ -27,17 +31,22 @@ mod plaintext;
 mod pool;
 mod poolers;
 mod promotion;
+mod quarantine;
 mod refused;
 mod restarts;
 mod rotation;
+mod shared_answers;
 #[cfg(feature = "tls")]
 mod sslmode;
 mod standby;
 mod steady;
 #[path = "../support/mod.rs"]
 mod support;
+mod timeouts;
 #[cfg(feature = "tls")]
 mod tls;
+mod transactions;
+mod validity;
 mod waiting;
 
 use crate::support::ms;
