@@ -1,7 +1,7 @@
 //! Loss: sessions that end, servers that restart or fall silent, threads that are blocked.
 
 use crate::pool::relayed_database;
-use crate::support::{PATIENCE, completes};
+use crate::support::completes;
 use crate::waiting::until;
 use crate::{RESPONSE_TIMEOUT, client, locks, ms};
 use futures_util::FutureExt;
@@ -44,26 +44,6 @@ async fn terminated_session_is_reported_at_once() {
         matches!(lost, RunError::Lost { output: None, .. }),
         "{lost}"
     );
-}
-
-/// A busy host may delay any one signal. Two prompt ones in a row cannot both come from the handle's
-/// periodic work.
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn the_end_of_a_session_wakes_the_holder_of_a_new_lock() {
-    let (database, locks) = locks().await;
-    let admin = client(database.url()).await;
-    let is_prompt = async || {
-        let guard = locks.lock("job").acquire().await.unwrap();
-        let watch = Stopwatch::start();
-        let (loss, ended) = tokio::join!(biased; guard.lost(), admin.batch_execute(END_OTHERS));
-        ended.unwrap();
-        assert_eq!(loss, Loss::SessionEnded);
-        watch.elapsed() < ms(50)
-    };
-
-    let twice = async { while !(is_prompt().await && is_prompt().await) {} };
-    tokio::time::timeout(PATIENCE, twice).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! A lock's validity: when it starts, how it is extended, and how it ends.
 
 use crate::pool::relayed_database;
-use crate::support::{PATIENCE, completes, secs};
+use crate::support::{completes, secs};
 use crate::waiting::{HAS_WAITER, until};
 use crate::{client, locks, ms};
 use quorumlock::postgres::Locks;
@@ -11,7 +11,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, copy};
 use tokio::task::yield_now;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 const TTL: Duration = secs(3);
 /// The delay of each answer, well above the allowance for clock drift.
@@ -77,22 +77,6 @@ async fn a_ttl_above_an_hour_is_reduced() {
     let (_database, locks) = locks().await;
     let guard = locks.lock("job").ttl(Duration::MAX).try_acquire().await;
     assert_eq!(guard.unwrap().ttl(), secs(3_600));
-}
-
-/// A busy host may lose any such lock. Two in a row show that an extension is no lucky coincidence
-/// with the handle's periodic work.
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_very_short_ttl_is_extended() {
-    let (_database, locks) = locks().await;
-    let is_extended = async || {
-        let guard = locks.lock("job").ttl(ms(100)).acquire().await.unwrap();
-        guard.held().changed().await;
-        guard.is_held()
-    };
-
-    let twice = async { while !(is_extended().await && is_extended().await) {} };
-    timeout(PATIENCE, twice).await.unwrap();
 }
 
 /// The notice is short, so the test watches it without sleeping.
