@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::support::{JobOutput, Running, WAIT_LIMIT, on, output, run, steal};
-use quorumlock_masters::Fleet;
-use rustix::process::Signal;
+use crate::processes::stop;
+use crate::support::{JobOutput, Running, WAIT_LIMIT, children, on, output, run, steal};
+use quorumlock_masters::{Fleet, eventually};
+use rustix::process::{Signal, kill_process};
 
 #[test]
 fn a_daemon_is_terminated_and_named_and_its_job_counts_as_done() {
@@ -81,4 +82,39 @@ fn leftovers_that_a_forwarded_term_ends_are_named() {
     );
     running.signal(Signal::TERM);
     assert!(running.end().err.contains("left running: "));
+}
+
+#[test]
+fn a_loss_under_leftovers_is_reported_although_the_release_cannot_confirm_it() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    let job_output = JobOutput::new(folder.path(), "w");
+    let work = "trap 'echo asked' TERM; echo alone; while :; do sleep 0.05; done";
+    let running = leaving(&fleet, &job_output, "k --ttl 10s --grace 5s", work);
+    steal(&fleet, "k", Duration::from_secs(60));
+    job_output.expect("asked");
+
+    fleet[0].kill();
+    running.signal(Signal::HUP);
+    running.end().expect(76);
+}
+
+/// The warden's list is longer than its socket can buffer.
+#[test]
+fn a_stopped_run_learns_of_all_leftovers_and_keeps_the_jobs_status() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    let job_output = JobOutput::new(folder.path(), "w");
+    let script = "for i in $(seq 200); do sleep 100 & done; trap 'exit 3' USR1; echo ready; wait";
+    let line = run("k --grace 50ms --report -", &job_output.script(script));
+    let running = Running::start(on(&fleet), line);
+    job_output.expect("ready");
+
+    let warden = children(running.pid())[0];
+    stop(running.pid());
+    kill_process(children(warden)[0], Signal::USR1).unwrap();
+    job_output.ended(WAIT_LIMIT);
+    assert!(eventually(WAIT_LIMIT, || children(warden).is_empty()));
+
+    running.signal(Signal::CONT);
+    let report = running.end().expect(3).report();
+    assert_eq!(report["terminated"].as_array().unwrap().len(), 200);
 }

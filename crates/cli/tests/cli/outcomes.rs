@@ -71,6 +71,28 @@ fn a_release_that_timed_out_is_repeated_before_exit() {
 }
 
 #[test]
+fn a_job_that_cannot_be_recorded_or_released_keeps_its_status_and_says_so() {
+    let fleet = Fleet::start(1);
+    let url = fleet[0].url();
+    let forbid = [
+        "redis-cli",
+        "-u",
+        &url,
+        "ACL",
+        "SETUSER",
+        "default",
+        "-@write",
+        "-@scripting",
+    ];
+    let said = output(on(&fleet), run("job --once-per 36500d", &forbid));
+
+    said.expect(0);
+    for subject in ["period", "the release could not be confirmed"] {
+        assert!(said.err.contains(subject), "{said:?}");
+    }
+}
+
+#[test]
 fn a_script_that_cannot_start_gets_its_cause_and_counts_as_attempted() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
     let (script, wrapper) = (folder.path().join("script"), folder.path().join("wrapper"));

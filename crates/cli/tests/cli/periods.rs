@@ -1,6 +1,9 @@
 //! `--once-per`: a period is recorded only for a job that is known to have finished.
 
-use crate::support::{JobOutput, Running, Said, WAIT_LIMIT, output, run, without_terminal, words};
+use crate::processes::{await_state, stop, suspend};
+use crate::support::{
+    JobOutput, Running, Said, WAIT_LIMIT, children, output, run, without_terminal, words,
+};
 use crate::terminal::Shell;
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -32,6 +35,120 @@ fn job(fleet: &Fleet, options: &str, script: &str) -> Said {
 #[track_caller]
 fn assert_due(fleet: &Fleet, case: &str) {
     assert_eq!(job(fleet, "", "exit 9").code(), 9, "{case}");
+}
+
+/// A periodic job that runs until it gets a signal, and then exits with 0.
+struct Trapping {
+    fleet: Fleet,
+    running: Running,
+    warden: Pid,
+    command: Pid,
+    _folder: tempfile::TempDir,
+}
+
+impl Trapping {
+    /// `first` is a script that the job runs beforehand.
+    fn start(options: &str, first: &str) -> Self {
+        let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+        let job_output = JobOutput::new(folder.path(), "w");
+        let idle = "while :; do (sleep 0.05); done";
+        let script = format!("{first}\n{EXIT_0_ON_SIGNAL}; echo ready; {idle}");
+        let line = run(&format!("{JOB} {options}"), &job_output.script(&script));
+        let running = Running::start(on(&fleet), line);
+        job_output.expect("ready");
+
+        let warden = children(running.pid())[0];
+        Self {
+            fleet,
+            running,
+            warden,
+            command: children(warden)[0],
+            _folder: folder,
+        }
+    }
+
+    /// The process that notices signals for the job's group.
+    fn witness(&self) -> Pid {
+        children(self.warden)[1]
+    }
+
+    /// Ends the job by a signal that neither `run` nor the witness can see, as if it had finished.
+    fn finish(&self) {
+        kill_process(self.command, Signal::USR2).unwrap();
+    }
+
+    #[track_caller]
+    fn expect(self, status: i32, is_recorded: bool) {
+        let said = self.running.end();
+        said.expect(status);
+        assert_eq!(self.fleet[0].exists(RECORD), is_recorded, "{said:?}");
+    }
+}
+
+#[test]
+fn a_signal_that_run_reads_after_the_jobs_exit_leaves_it_unrecorded() {
+    let job = Trapping::start("", "");
+    suspend(job.running.pid());
+
+    // A service manager signals each process, and the job is the first to react.
+    job.running.signal(Signal::TERM);
+    kill_process(job.command, Signal::TERM).unwrap();
+    kill_process_group(job.command, Signal::CONT).unwrap();
+    await_state(job.warden, &['Z']);
+
+    job.running.signal(Signal::CONT);
+    job.expect(0, false);
+}
+
+#[test]
+fn a_job_that_the_warden_terminated_is_not_recorded_although_the_lock_is_still_valid() {
+    let job = Trapping::start("--ttl 5s --grace 2500ms", "");
+    suspend(job.running.pid());
+    await_state(job.warden, &['Z']);
+
+    job.running.signal(Signal::CONT);
+    job.expect(76, false);
+}
+
+#[test]
+fn a_job_whose_warden_died_keeps_its_status_but_is_not_recorded() {
+    let job = Trapping::start("", "");
+    stop(job.warden);
+    kill_process_group(job.command, Signal::TERM).unwrap();
+    await_state(job.command, &['Z']);
+
+    // The warden never reports that signal.
+    kill_process(job.warden, Signal::KILL).unwrap();
+    job.expect(0, false);
+}
+
+#[test]
+fn a_job_whose_witness_died_is_not_recorded_and_its_leftovers_are_ended() {
+    let job = Trapping::start("--grace 50ms", "sleep 100 &");
+    kill_process(job.witness(), Signal::KILL).unwrap();
+    job.finish();
+    job.expect(0, false);
+}
+
+#[test]
+fn a_witness_that_was_stopped_earlier_still_reports_a_signal() {
+    let job = Trapping::start("", "");
+    stop(job.witness());
+    kill_process(job.witness(), Signal::CONT).unwrap();
+
+    kill_process_group(job.command, Signal::TERM).unwrap();
+    job.expect(0, false);
+}
+
+#[test]
+fn a_failed_orphan_or_a_resized_window_does_not_disturb_a_job() {
+    // The orphan fails once the warden has adopted it. Its PID exists until the warden has reaped it.
+    let orphan = r#"orphan=$(sh -c '(while kill -0 $$; do sleep 0.01; done; exit 3) >&- & echo $!')
+        while kill -0 $orphan; do sleep 0.01; done"#;
+    let job = Trapping::start("", orphan);
+    kill_process_group(job.command, Signal::WINCH).unwrap();
+    job.finish();
+    job.expect(0, true);
 }
 
 #[test]
@@ -153,6 +270,22 @@ fn a_caller_that_dies_does_not_complete_its_period() {
             bash,
             ["-c", &caller, env!("CARGO_BIN_EXE_quorumlock"), ending],
         );
+        job(&fleet, "", "exit 9").expect(status);
+    }
+}
+
+#[test]
+fn a_caller_that_is_long_gone_matters_only_with_until_eof() {
+    let fleet = Fleet::start(1);
+    // The job kills the caller, and finishes when that has been reaped.
+    let work = "kill -KILL $0; while kill -0 $0; do sleep 0.01; done";
+    for (option, status) in [("--until-eof", 9), ("", 0)] {
+        let caller = format!("$0 run {JOB} {option} -- sh -c '{work}' $$; :");
+        let mut shell = without_terminal(&fleet, "sh");
+        shell.args(["-c", &caller, env!("CARGO_BIN_EXE_quorumlock")]);
+        shell.stdin(Stdio::null()).stderr(Stdio::null());
+        assert_eq!(shell.status().unwrap().code(), None);
+
         job(&fleet, "", "exit 9").expect(status);
     }
 }

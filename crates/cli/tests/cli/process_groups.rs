@@ -1,8 +1,10 @@
 //! At a terminal, a job leads its own process group unless somebody else may want the keyboard.
 
-use crate::support::{JobOutput, WAIT_LIMIT, on, output, run, write_program};
+use crate::support::{JobOutput, WAIT_LIMIT, on, output, run, steal, write_program};
 use crate::terminal::{CTRL_C, CTRL_Z, Shell};
-use quorumlock_masters::Fleet;
+use quorumlock_masters::{Fleet, pause};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// A terminal whose shell is in an empty folder.
@@ -256,6 +258,71 @@ fn a_prompt_fails_if_no_shell_can_give_the_job_the_terminal() {
 }
 
 #[test]
+fn a_job_whose_prompt_failed_is_not_recorded() {
+    let mut session = Session::start();
+    session.write("job", "kill -KILL $1; read a <go; read a; exit 0");
+    let caller = "sh -c '$Q run k --once-per 36500d --report - -- ./job $$; :'";
+    session.enter(&format!("mkfifo go; {caller}"), "");
+
+    session.shell.type_in("echo >go\n");
+    let shown = session.shell.expect("\"waited_ms\"");
+    assert!(shown.contains("could not use the terminal"), "{shown}");
+    assert!(shown.contains("\"recorded\":false"), "{shown}");
+}
+
+#[test]
+fn no_job_starts_without_enough_descriptors_to_watch_its_group() {
+    let mut session = Session::start();
+    session.write("job", "trap : TERM; (kill 0); echo job-ran");
+    for files in 10..60 {
+        let run = format!("$Q run k{files} --no-wait --once-per 36500d -- ./job");
+        let line = format!("(ulimit -n {files}; exec {run}); echo status-$?");
+        let shown = session.enter(&line, "");
+        if shown.contains("job-ran") {
+            assert!(shown.contains("status-0"), "{files}: {shown}");
+            assert!(shown.contains("is not recorded"), "{files}: {shown}");
+            return;
+        }
+    }
+    panic!("the job never ran");
+}
+
+#[test]
+fn a_job_in_a_shared_group_gets_later_signals_for_run_alone_and_term_after_a_loss() {
+    let mut session = Session::start();
+    let job_output = JobOutput::new(session.folder.path(), "out");
+    session.write(
+        "job",
+        &format!(
+            r#"for name in USR1 URG; do trap "echo $name" $name; done
+            trap 'echo TERM; exit' TERM
+            read -a warden </proc/$PPID/stat; echo "run=${{warden[3]}}=" >&2; {IDLE}"#
+        ),
+    );
+    // Its output is a named pipe, so the job shares the group, which `run` leads.
+    session
+        .shell
+        .line("$Q run k --ttl 6s -- ./job >out", "run=");
+    let shown = session.shell.expect("=");
+    let run = Pid::from_raw(shown.trim_end_matches('=').parse().unwrap()).unwrap();
+    job_output.expect("ready");
+
+    kill_process_group(run, Signal::USR1).unwrap();
+    job_output.expect("USR1");
+    // When `run` has forwarded this, it has also handled its copy of the first signal.
+    kill_process(run, Signal::URG).unwrap();
+    job_output.expect("URG");
+
+    // For this long, a repeat counts as sent to the group too.
+    pause(Duration::from_millis(100));
+    kill_process(run, Signal::USR1).unwrap();
+    job_output.expect("USR1");
+
+    steal(&session.fleet, "k", Duration::from_secs(60));
+    assert_eq!(job_output.ended(WAIT_LIMIT), ["TERM"]);
+}
+
+#[test]
 fn term_in_a_shared_group_reaches_new_workers_and_spares_the_cleanup() {
     let mut session = Session::start();
     // The workers' parents have no handler, which a new worker would inherit for a moment. They are
@@ -276,6 +343,25 @@ fn term_in_a_shared_group_reaches_new_workers_and_spares_the_cleanup() {
         assert_eq!(job_output.ended(WAIT_LIMIT), ["cleaned"]);
         assert!(!shown.contains("left running"), "{shown}");
     }
+}
+
+/// strace delays the warden after it has found COMMAND, which starts an orphan meanwhile.
+#[test]
+#[ignore = "needs strace"]
+fn term_in_a_shared_group_reaches_an_orphan_that_appears_during_the_scan() {
+    let mut session = Session::start();
+    // This is dash, because bash can start one more process after the signal.
+    session.write(
+        "job",
+        r#"read -a warden </proc/$PPID/stat
+        exec dash -c 'kill $0; (sleep 0.05); (sleep 100 &); (sleep 100); :' ${warden[3]}"#,
+    );
+    let strace = "strace -DDfqqo /dev/null -e inject=pidfd_open:delay_enter=200ms:when=1";
+    let line = format!("{strace} $Q run k -- ./job </dev/null; echo status-$?");
+
+    let shown = session.enter(&line, "");
+    assert!(shown.contains("status-143"), "{shown}");
+    assert!(!shown.contains("left running"), "{shown}");
 }
 
 /// strace makes a scan take ten seconds: one of the host, or one of the job's many processes.

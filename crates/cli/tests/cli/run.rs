@@ -74,8 +74,10 @@ fn case_39_the_shell_dies_and_its_children_do_not_run_on() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
     let ttl = Duration::from_secs(6);
     let job_output = JobOutput::new(folder.path(), "w");
-    let script = job_output.script("echo ready; sleep 100 & setsid sleep 100 & sleep 100");
-    let running = Running::start(on(&fleet), run("k --ttl 6s --report -", &script));
+    let script = job_output
+        .script("sleep 100 & setsid sleep 100 & (trap '' TERM; echo ready; sleep 100) & sleep 100");
+    let options = "k --ttl 6s --grace 200ms --report -";
+    let running = Running::start(on(&fleet), run(options, &script));
     job_output.expect("ready");
     steal(&fleet, "k", ttl);
     let stolen = Stopwatch::start();
@@ -193,6 +195,15 @@ fn case_42_during_the_wait_signals_end_the_wait() {
     }
     output(on(&fleet), ["release", "k", "--token", &token]).expect(0);
     fleet.assert_no_key("k", SOON);
+}
+
+#[test]
+fn a_long_maximum_ttl_does_not_lengthen_the_default() {
+    let fleet = Fleet::start(1);
+    let job = ["redis-cli", "-u", &fleet[0].url(), "PTTL", "k"];
+    let said = output(on(&fleet), run("k --max-ttl 10m", &job));
+    let left: u32 = said.expect(0).out.trim().parse().unwrap();
+    assert!(left <= 30_000, "{left} ms");
 }
 
 #[test]

@@ -6,9 +6,12 @@
 
 use std::time::Duration;
 
-use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, children, on, output, run, steal};
+use crate::processes::{await_state, stop, suspend};
+use crate::support::{
+    JobOutput, Running, SOON, WAIT_LIMIT, children, on, output, run, steal, without_terminal,
+};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 /// Three processes that ignore TERM, one of them in a session of its own.
 const IGNORES_TERM: &str = r#"trap "" TERM; sleep 100 & setsid sleep 100 & echo ready; sleep 100"#;
@@ -84,6 +87,33 @@ fn quorumlock_is_killed_and_command_ignores_term() {
 }
 
 #[test]
+fn kill_for_the_process_group_of_quorumlock_ends_the_job() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    let job_output = JobOutput::new(folder.path(), "w");
+    // With TERM ignored, only its closed socket tells the warden.
+    let mut command = without_terminal(&fleet, "env");
+    command.args(["--ignore-signal=TERM", env!("CARGO_BIN_EXE_quorumlock")]);
+    let options = "k --ttl 10m --max-ttl 10m --grace 50ms";
+    let running = Running::start(command, run(options, &job_output.script(IGNORES_TERM)));
+    job_output.expect("ready");
+
+    // As `timeout --signal KILL` does.
+    kill_process_group(running.pid(), Signal::KILL).unwrap();
+    job_output.ended(WAIT_LIMIT);
+}
+
+#[test]
+fn a_loss_sends_one_term_to_each_process_even_outside_the_group() {
+    let (trap, idle) = ("trap 'echo asked' TERM", "while :; do sleep 0.05; done");
+    let script = format!("{trap}; setsid sh -c \"{trap}; echo ready; {idle}\" & {idle}");
+    let case = start("--ttl 4s --grace 2s", &script);
+    steal(&case.fleet, "k", Duration::from_secs(60));
+
+    assert_eq!(case.job_output.ended(WAIT_LIMIT), ["asked", "asked"]);
+    case.running.end().expect(76);
+}
+
+#[test]
 fn reports_loss_after_resuming_from_a_long_stop() {
     let case = start("--ttl 2s --report -", OBEYS_TERM);
     case.running.signal(Signal::STOP);
@@ -140,6 +170,41 @@ fn the_warden_is_killed_and_command_with_it() {
         "{said:?}"
     );
     case.fleet.assert_no_key("k", SOON);
+}
+
+#[test]
+fn command_dies_with_the_warden_while_quorumlock_is_stopped() {
+    let case = start("", "echo ready; exec sleep 100");
+    stop(case.running.pid());
+    kill_process(case.warden(), Signal::KILL).unwrap();
+    case.job_output.ended(WAIT_LIMIT);
+
+    case.running.signal(Signal::CONT);
+    case.running.end().expect(137);
+}
+
+#[test]
+fn a_job_that_outlasts_the_lease_while_nothing_supervises_it_has_lost_the_lock() {
+    let script = "trap 'exit 5' USR1; echo ready; while :; do (sleep 0.05); done";
+    let case = start("--ttl 3s --grace 50ms", script);
+    let warden = case.warden();
+    let command = children(warden)[0];
+    suspend(case.running.pid());
+    stop(warden);
+    case.fleet.assert_no_key("k", WAIT_LIMIT);
+
+    // The job ends by itself, too late, and the warden never reports that.
+    kill_process(command, Signal::USR1).unwrap();
+    kill_process_group(command, Signal::CONT).unwrap();
+    await_state(command, &['Z']);
+    kill_process(warden, Signal::KILL).unwrap();
+    await_state(warden, &['Z']);
+
+    case.running.signal(Signal::CONT);
+    let said = case.running.end();
+    let err = &said.expect(76).err;
+    assert!(err.contains("exited with status 5"), "{said:?}");
+    assert!(!err.contains("also killed COMMAND"), "{said:?}");
 }
 
 #[test]
