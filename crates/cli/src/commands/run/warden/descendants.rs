@@ -178,6 +178,32 @@ mod tests {
     }
 
     #[test]
+    fn a_process_lives_until_its_last_thread_has_exited() {
+        for (threads, dead) in [(1, true), (2, false)] {
+            let line = format!("77 (a) Z 12 34 34 0 -1 0 1 2 3 4 5 6 7 8 20 0 {threads} 0 987654");
+            assert_eq!(Process::parse(&line).unwrap().dead, dead, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_process_that_is_being_released_has_no_group() {
+        let line = "77 (a) X 0 -1 -1 0 -1 0 1 2 3 4 5 6 7 8 20 0 0 0 987654";
+        assert_eq!(Process::parse(line).unwrap().group, None);
+    }
+
+    #[test]
+    fn a_later_process_with_the_same_pid_is_not_signalled() {
+        let this = Process::read(std::process::id().cast_signed()).unwrap();
+        let earlier = Process {
+            start: this.start - 1,
+            ..this.clone()
+        };
+
+        assert!(this.signal(Signal::URG));
+        assert!(!earlier.signal(Signal::URG));
+    }
+
+    #[test]
     fn descendants_are_found_with_and_without_lists_of_children() {
         // The grandchild starts a few clock ticks after the child.
         let script = "(sleep 0.03; sh -c 'echo $PPID $$; read a'; :); :";
@@ -205,6 +231,9 @@ mod tests {
             };
             for mut scan in [Scan::of(tree), without_lists] {
                 let mut found = Vec::new();
+                let has_found = scan.pass(|new| found.extend(new.iter().map(|it| it.pid)));
+                assert_eq!(has_found, !expected.is_empty(), "{tree:?}");
+
                 while scan.pass(|new| found.extend(new.iter().map(|it| it.pid))) {}
                 assert_eq!(found, expected, "{tree:?}");
             }
