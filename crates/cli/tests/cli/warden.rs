@@ -86,13 +86,29 @@ fn quorumlock_is_killed_and_command_ignores_term() {
     case.job_output.ended(Duration::from_secs(10));
 }
 
+/// The threads of a killed process exit in no fixed order, so this takes several rounds.
+#[test]
+#[ignore = "needs python3"]
+fn a_job_gets_only_one_term_when_quorumlock_is_killed() {
+    // Unlike a shell's trap, this is quick enough to tell two signals apart.
+    let counts_terms = "exec /usr/bin/python3 -uSc 'from signal import *
+pthread_sigmask(SIG_BLOCK, [SIGTERM])
+print(\"ready\")
+while sigwait([SIGTERM]): print(\"asked\")'";
+
+    for _ in 0..15 {
+        let case = start("--grace 100ms", counts_terms);
+        case.running.signal(Signal::KILL);
+        let terms = case.job_output.ended(WAIT_LIMIT);
+        assert!(terms.len() <= 1, "{terms:?}");
+    }
+}
+
 #[test]
 fn kill_for_the_process_group_of_quorumlock_ends_the_job() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
     let job_output = JobOutput::new(folder.path(), "w");
-    // With TERM ignored, only its closed socket tells the warden.
-    let mut command = without_terminal(&fleet, "env");
-    command.args(["--ignore-signal=TERM", env!("CARGO_BIN_EXE_quorumlock")]);
+    let command = without_terminal(&fleet, env!("CARGO_BIN_EXE_quorumlock"));
     let options = "k --ttl 10m --max-ttl 10m --grace 50ms";
     let running = Running::start(command, run(options, &job_output.script(IGNORES_TERM)));
     job_output.expect("ready");

@@ -132,8 +132,9 @@ async fn supervise(
     // Signals sent by `pkill -f` or to a whole service reach the warden too. A stopped warden would
     // keep the lock when COMMAND has long ended.
     let mut signals = Signals::of(&[&[Signal::CHILD, Signal::TSTP], ENDING].concat())?;
-    // Detects the parent's death even if another process keeps the socket open.
-    tree::die_with_parent(Signal::TERM);
+    // Detects the parent's death even if another process keeps the socket open. Linux also sends this
+    // signal while the parent's threads exit one by one, so it must be none that COMMAND would get.
+    tree::die_with_parent(Signal::CHILD);
     let mut wire = Wire::new(socket)?;
     let Message::Deadline(deadline) = first else {
         return Err(std::io::Error::other("no deadline"));
@@ -304,20 +305,14 @@ impl Warden {
     }
 
     fn handle_signal(&mut self, number: i32) {
-        if [Signal::CHILD, Signal::TSTP]
-            .map(Signal::as_raw)
-            .contains(&number)
-        {
-            return;
-        }
         self.handle_messages(Vec::new());
+
         let owner_lives =
             getppid().is_some_and(|parent| parent.as_raw_nonzero().get() == self.owner);
-        if owner_lives {
-            // Not the parent-death signal, so it was meant for COMMAND.
-            self.forward(number);
-        } else {
+        if !owner_lives {
             self.end(Reason::DeadlineReached);
+        } else if is_ending(number) {
+            self.forward(number);
         }
     }
 
