@@ -183,3 +183,105 @@ impl Confirmation {
 fn unconfirmed(detail: String) -> Fault {
     Fault::with_detail(FaultKind::Unconfirmed, detail)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Topology;
+    use crate::config::group::GroupConfig;
+
+    fn confirmation(topology: Topology, replicas: u8, timeout: Duration) -> Confirmation {
+        let config = GroupConfig {
+            topology,
+            replicas: Some(replicas),
+            ..GroupConfig::default()
+        };
+        let group = Group::new(config, b"{tag}").unwrap();
+        group.confirmation(timeout).unwrap()
+    }
+
+    #[test]
+    fn a_write_counts_only_if_a_majority_of_the_group_has_it() {
+        for (replicas, needed) in [(1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
+            let confirmation = confirmation(Topology::Sentinel, replicas, Duration::from_secs(1));
+            let verify = |count| confirmation.verify(&mut vec![Value::Okay, Value::Int(count)]);
+
+            assert!(verify(needed).is_ok(), "{replicas}");
+            let fault = verify(needed - 1).err().unwrap();
+            assert_eq!(fault.kind(), FaultKind::Unconfirmed, "{replicas}");
+        }
+    }
+
+    /// `WAIT` with a timeout of zero would block the connection for as long as the replicas are down.
+    #[test]
+    fn the_shortest_timeout_still_limits_the_wait() {
+        let commands = confirmation(Topology::Sentinel, 2, Duration::from_millis(1)).commands();
+        let expected = ask(&[b"WAIT", b"1", b"1"]);
+        assert_eq!(
+            commands[1].get_packed_command(),
+            expected.get_packed_command()
+        );
+    }
+
+    #[test]
+    fn links_are_listed_before_a_write_only_for_several_replicas_or_in_a_cluster() {
+        for (topology, replicas, has_record, lists) in [
+            (Topology::Sentinel, 2, false, 0),
+            (Topology::Sentinel, 2, true, 1),
+            (Topology::Sentinel, 4, false, 2),
+            (Topology::Cluster, 2, true, 2),
+        ] {
+            let confirmation = confirmation(topology, replicas, Duration::from_secs(1));
+            let commands = confirmation.listing_links(has_record).commands();
+
+            let list = links::list();
+            let is_list = |cmd: &&Cmd| cmd.args_iter().eq(list.args_iter());
+            assert_eq!(
+                commands.iter().filter(is_list).count(),
+                lists,
+                "{topology:?} {replicas}"
+            );
+        }
+    }
+
+    /// Each case has the IDs of the links before and after a write that `WAIT` has confirmed.
+    #[test]
+    fn a_new_link_counts_only_if_it_cannot_be_a_replica_that_has_counted_before() {
+        let text = |text: String| Value::BulkString(text.into());
+        let list = |ids: &[u64]| {
+            let lines = Vec::from_iter(ids.iter().map(|id| format!("id={id} flags=S")));
+            text(lines.join("\n"))
+        };
+        let info = |ids: &[u64], offset: u64| {
+            let line = format!("slave0:ip=a,port=1,state=online,offset={offset},lag=0\r\n");
+            text(format!(
+                "{}master_repl_offset:{offset}\r\n",
+                line.repeat(ids.len())
+            ))
+        };
+
+        for (replicas, before, after, is_majority) in [
+            (4, &[7, 8][..], &[7, 8][..], true),
+            (4, &[7, 8], &[7, 9], false),
+            (2, &[7], &[9], true),
+            // A service that hides its links leaves only the count of WAIT.
+            (4, &[], &[], true),
+        ] {
+            let mut replies = vec![
+                list(before),
+                info(before, 10),
+                Value::Okay,
+                Value::Int(2),
+                info(after, 20),
+                list(after),
+            ];
+            let confirmation = confirmation(Topology::Cluster, replicas, Duration::from_secs(1));
+            let survey = confirmation
+                .listing_links(true)
+                .verify(&mut replies)
+                .unwrap()
+                .unwrap();
+            assert_eq!(survey.is_majority(), is_majority, "{before:?} {after:?}");
+        }
+    }
+}

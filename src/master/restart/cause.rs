@@ -195,3 +195,129 @@ impl fmt::Display for QuarantineCause {
         f.write_str(known.map_or("because it may have lost locks", |(.., text)| text))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::QuarantineCause::*;
+    use super::*;
+    use crate::master::ServerReport;
+    use redis::Value;
+
+    const MEMBER: &str = "member a 0 60000";
+    const PROMOTED: &str = "second_repl_offset:7";
+    const QUARANTINE: Duration = Duration::from_secs(60);
+
+    /// A reading of a group with as many keys as are `stored`. Its process is `a`, its replication ID
+    /// is `id`, and `lines` are further lines of `INFO`, separated by spaces.
+    fn group(lines: &str, stored: &[&str]) -> Snapshot {
+        let text = |text: &str| Value::BulkString(text.into());
+        let info = format!("run_id:a master_replid:id {lines} ").replace(' ', "\r\n");
+        let time = Value::Array(vec![text("1000000"), text("0")]);
+        let report = ServerReport::parse_all(text(&info), time).unwrap();
+
+        let keys = vec![Vec::new(); stored.len()];
+        let value = |index: usize| stored.get(index).copied().unwrap_or_default().into();
+        Snapshot::new(report, keys, [0, 1, 2, 3].map(value), true)
+    }
+
+    fn server(lines: &str, stored: &[&str]) -> Snapshot {
+        Snapshot {
+            is_group: false,
+            ..group(lines, stored)
+        }
+    }
+
+    #[test]
+    fn statistics_name_the_cause_if_no_marker_shows_another_process() {
+        let member = Marker::parse(MEMBER.as_bytes()).ok();
+        for (lines, stored, remembered, cause) in [
+            ("uptime_in_seconds:5", "", None, Start),
+            ("uptime_in_seconds:5", "fresh b 0 60000", None, Start),
+            ("uptime_in_seconds:5", "", member, MissingMarker),
+            ("uptime_in_seconds:500", "", None, MissingMarker),
+            ("cmdstat_flushall:calls=1,", MEMBER, member, Flush),
+        ] {
+            let old = server(lines, &[stored]);
+            assert_eq!(
+                QuarantineCause::of(&old, remembered, QUARANTINE),
+                cause,
+                "{lines} {stored}"
+            );
+        }
+    }
+
+    /// After that cause, a manual admission lets fencing tokens continue without a jump.
+    #[test]
+    fn replication_is_unrecorded_only_if_records_are_missing_or_statistics_were_reset() {
+        let replaced = |lines, links| Snapshot {
+            may_be_replaced: true,
+            ..group(lines, &[MEMBER, "id", "syncs 2", links])
+        };
+
+        for (old, cause) in [
+            (replaced("sync_full:0", ""), UnrecordedReplication),
+            (replaced("sync_full:4", ""), Resynchronization),
+            (replaced("sync_full:0", "a id 7"), Resynchronization),
+            (group("", &[MEMBER, ""]), UnrecordedReplication),
+            (group("", &[MEMBER, "other"]), Resynchronization),
+            (group(PROMOTED, &[MEMBER, "other"]), Failover),
+            (server(PROMOTED, &[MEMBER, ""]), Failover),
+        ] {
+            assert_eq!(
+                QuarantineCause::of(&old, None, QUARANTINE),
+                cause,
+                "{old:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_cluster_node_has_failed_over_only_if_it_followed_the_recorded_primary() {
+        for (lines, cause) in [
+            ("master_replid2:recorded", Failover),
+            (
+                "master_replid2:other cmdstat_restore-asking:calls=1,",
+                SlotMigration,
+            ),
+            ("master_replid2:other", Replacement),
+        ] {
+            let lines = format!("redis_mode:cluster {PROMOTED} {lines}");
+            let old = group(&lines, &["member b 0 60000", "recorded"]);
+            assert_eq!(
+                QuarantineCause::of(&old, None, QUARANTINE),
+                cause,
+                "{lines}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_start_is_evident_only_for_a_plain_server_whose_marker_dates_from_then() {
+        let marker = Marker::parse(b"member a 999990000 60000").unwrap();
+        for (snapshot, cause) in [
+            (server("uptime_in_seconds:10", &[""]), Start),
+            (server("uptime_in_seconds:500", &[""]), Unknown),
+            (group("uptime_in_seconds:10", &[""]), Unknown),
+        ] {
+            assert_eq!(
+                QuarantineCause::evident(&snapshot, marker),
+                cause,
+                "{snapshot:?}"
+            );
+        }
+    }
+
+    /// The error would otherwise advise an admission that can give two holders.
+    #[test]
+    fn a_restart_or_failover_is_never_taken_for_a_first_use() {
+        for cause in [
+            Restart,
+            Failover,
+            Resynchronization,
+            SlotMigration,
+            Replacement,
+        ] {
+            assert!(!cause.may_be_first_use(), "{cause:?}");
+        }
+    }
+}

@@ -123,3 +123,81 @@ impl LinkCheck {
             .judge_links(&self.recorded, offset, survey.replicas)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::master::links;
+    use crate::quorum::Replication;
+    use futures_util::FutureExt;
+
+    /// The check of a group with this replication ID and these recorded links.
+    fn check(id: &str, recorded: Option<&[u64]>) -> AdmissionCheck {
+        let marker = MarkerCheck {
+            key: b"marker".into(),
+            text: "member a 0 ".to_owned(),
+            replication_id: Some(id.to_owned()),
+            syncs: Some(2),
+        };
+        AdmissionCheck::new(marker, recorded.map(Vec::from), &Arc::default())
+    }
+
+    /// A survey in which each of these links has acknowledged the offset 10.
+    fn survey(id: &str, ids: &[u64]) -> Survey {
+        let info = "slave0:ip=a,port=1,state=online,offset=10,lag=0\r\n".repeat(ids.len());
+        let reading = || Replication {
+            links: Some(ids.into()),
+            ..links::parse_info(&info, "", false)
+        };
+        Survey {
+            replicas: 2,
+            before: reading(),
+            after: reading(),
+            replication_id: Some(id.to_owned()),
+        }
+    }
+
+    /// A backup raises the count of full synchronizations, and must not cost a grant.
+    #[test]
+    fn with_recorded_links_only_the_marker_is_read() {
+        let marker = check("id", Some(&[7])).marker;
+        assert_eq!(marker.commands().count(), 1);
+        assert!(marker.verify(&mut vec![Value::BulkString("member a 0 60000".into())]));
+    }
+
+    #[test]
+    fn checks_encode_alike_only_if_they_have_the_same_commands() {
+        let mut other_key = check("id", None);
+        other_key.marker.key = b"other".into();
+
+        let own = check("id", None);
+        assert!(own.encodes_like(&check("other", None)));
+        assert!(!own.encodes_like(&check("id", Some(&[7]))));
+        assert!(!own.encodes_like(&other_key));
+    }
+
+    /// A reply from before a promotion must not be judged by the records from after it.
+    #[test]
+    fn a_check_advances_only_by_new_links_of_the_same_lineage() {
+        let earlier = check("id", Some(&[7]));
+        for (id, recorded, advances) in [("id", 8, true), ("id", 7, false), ("other", 8, false)] {
+            let later = check(id, Some(&[recorded]));
+            assert_eq!(later.advances(&earlier), advances, "{id} {recorded}");
+        }
+    }
+
+    #[test]
+    fn a_survey_reveals_a_promotion_and_links_that_are_not_recorded() {
+        for (id, ids, verdict, is_outdated) in [
+            ("id", &[7][..], RivalVerdict::NoRival, false),
+            ("id", &[7, 8], RivalVerdict::NoRival, true),
+            ("other", &[7], RivalVerdict::Promoted, false),
+        ] {
+            let links = check("id", Some(&[7])).links.unwrap();
+            assert_eq!(links.judge(&survey(id, ids), 5), verdict, "{id} {ids:?}");
+
+            let notified = links.outdated.notified().now_or_never();
+            assert_eq!(notified.is_some(), is_outdated, "{id} {ids:?}");
+        }
+    }
+}

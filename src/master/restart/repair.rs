@@ -88,3 +88,15 @@ pub(crate) fn decode(
     };
     sources.iter().map(|id| id.as_deref().map(stage)).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The clock may lag a little behind a current floor, but not behind one from before a loss.
+    #[test]
+    fn a_floor_of_the_current_admission_is_not_an_earlier_one() {
+        let records = ["a 2;floor 9", "a 1;floor 5"].map(|text| Value::BulkString(text.into()));
+        assert_eq!(earlier_floor(&records, "a 2"), Fence::new(5));
+    }
+}

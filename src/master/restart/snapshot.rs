@@ -200,3 +200,119 @@ impl Snapshot {
             .as_bytes()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use redis::Value;
+
+    const MEMBER: &str = "member a 0 60000";
+
+    /// A reading of a group with as many keys as are `stored`. Its process is `a`, its replication ID
+    /// is `id`, and `lines` are further lines of `INFO`, separated by spaces.
+    fn group(lines: &str, stored: &[&str]) -> Snapshot {
+        let text = |text: &str| Value::BulkString(text.into());
+        let info = format!("run_id:a master_replid:id {lines} ").replace(' ', "\r\n");
+        let time = Value::Array(vec![text("1000000"), text("0")]);
+        let report = ServerReport::parse_all(text(&info), time).unwrap();
+
+        let keys = vec![Vec::new(); stored.len()];
+        let value = |index: usize| stored.get(index).copied().unwrap_or_default().into();
+        Snapshot::new(report, keys, [0, 1, 2, 3].map(value), true)
+    }
+
+    #[test]
+    fn an_observation_has_the_evidence_of_deletions_and_locks() {
+        let lines = "evicted_keys:0 cmdstat_info:calls=1, db0:keys=1,expires=1";
+        let seen = group(lines, &[""]).observation();
+        assert!(seen.never_deleted && seen.has_expiring_keys);
+
+        let seen = group("", &[""]).observation();
+        assert!(!seen.never_deleted && !seen.has_expiring_keys);
+    }
+
+    #[test]
+    fn a_group_may_be_new_only_without_replication_or_on_an_operators_word() {
+        for (lines, stored, may_be_replaced, may_be_new) in [
+            ("", &[""][..], false, true),
+            ("connected_slaves:1", &[""], false, false),
+            ("", &["", ""], false, false),
+            ("connected_slaves:1", &["", "new id"], false, true),
+            ("connected_slaves:1", &["", "new id"], true, false),
+            ("connected_slaves:1", &["", "new other"], false, false),
+        ] {
+            let snapshot = Snapshot {
+                may_be_replaced,
+                ..group(lines, stored)
+            };
+            let evidence = snapshot.observation().group.unwrap();
+            assert_eq!(
+                evidence.may_be_new, may_be_new,
+                "{lines} {stored:?} {may_be_replaced}"
+            );
+        }
+    }
+
+    /// Old links shorten a quarantine, but say nothing about a slot that has just arrived.
+    #[test]
+    fn the_age_of_links_counts_only_for_data_that_was_in_this_group() {
+        for (lines, stored, counts) in [
+            ("", [MEMBER, "other"], true),
+            ("", ["", ""], true),
+            ("", [MEMBER, ""], false),
+            ("redis_mode:cluster", [MEMBER, "id"], true),
+            (
+                "redis_mode:cluster master_replid2:other",
+                [MEMBER, "other"],
+                true,
+            ),
+            ("redis_mode:cluster", [MEMBER, "other"], false),
+        ] {
+            let link_age = Some(Duration::from_secs(900));
+            let snapshot = Snapshot {
+                link_age,
+                ..group(lines, &stored)
+            };
+            let evidence = snapshot.observation().group.unwrap();
+            assert_eq!(evidence.link_age.is_some(), counts, "{lines} {stored:?}");
+        }
+    }
+
+    #[test]
+    fn a_recorded_count_applies_only_to_its_lineage_on_a_server_that_counts() {
+        for (lines, lineage, count) in [
+            ("sync_full:2", "id", Some(2)),
+            ("sync_full:2", "new id", Some(2)),
+            ("sync_full:2", "other", None),
+            ("", "id", None),
+        ] {
+            let snapshot = group(lines, &[MEMBER, lineage, "syncs 2"]);
+            assert_eq!(snapshot.recorded_syncs(), count, "{lines} {lineage}");
+        }
+    }
+
+    /// A record without a key could never be read back, and so would always look outdated.
+    #[test]
+    fn only_records_that_have_a_key_are_updated() {
+        for (keys, records) in [
+            (2, ["", ""]),
+            (3, ["syncs 2", ""]),
+            (4, ["syncs 2", "a id 7"]),
+        ] {
+            let mut snapshot = group("sync_full:2", &[MEMBER, "id", "", ""][..keys]);
+            snapshot.report.replication.links = Some(vec![7]);
+            assert_eq!(snapshot.with_records().stored[2..], records.map(Vec::from));
+        }
+    }
+
+    /// A primary also takes a new replication ID when its first replica connects.
+    #[test]
+    fn a_new_replication_id_ends_a_term_only_after_a_promotion() {
+        for (offset, continues) in [(-1, true), (7, false)] {
+            let earlier = group("second_repl_offset:-1", &[MEMBER]);
+            let mut later = group(&format!("second_repl_offset:{offset}"), &[MEMBER]);
+            later.report.replication_id = Some("next".to_owned());
+            assert_eq!(later.process().continues(&earlier.process()), continues);
+        }
+    }
+}

@@ -179,6 +179,7 @@ mod tests {
                 (plan.numbers[0], plan.may_repeat),
                 (Fence::new(number), may_repeat)
             );
+            assert_eq!(plan.jumps, !may_repeat);
         }
     }
 
@@ -204,5 +205,42 @@ mod tests {
         check([noted.clone(), Value::Nil], Some((8, false)));
         check([noted.clone(), noted], Some((8, false)));
         check([earlier, Value::Nil], Some((8, true)));
+    }
+
+    #[test]
+    fn a_master_is_noted_only_if_all_its_counters_are() {
+        let note = Value::BulkString("run 7".into());
+        let mut readings = Readings::new(2, 2);
+        readings.record_notes(0, &[note.clone(), Value::Nil], "run 7", false);
+        readings.record_notes(1, &[note.clone(), note], "run 7", false);
+        assert_eq!(Vec::from_iter(readings.noted.iter()), [1]);
+    }
+
+    #[test]
+    fn an_expired_counter_is_restored_from_its_floor() {
+        let mut readings = Readings::new(1, 1);
+        readings.record(0, &[Value::Nil, Value::BulkString("9".into())], &[true]);
+        assert_eq!(readings.plan().unwrap().numbers, [Fence::new(9)]);
+    }
+
+    /// Another client would trust a note, and in bounded storage a counter would stay for ever.
+    #[test]
+    fn a_counter_that_may_repeat_is_raised_without_a_note() {
+        let keys = Keys::One(b"a"[..].into());
+        let seven = Fence::new(7).unwrap();
+
+        for (bounded, expected) in [
+            (false, spread(&keys, &[(0, seven)], false)),
+            (true, raise_keys(&[(floor_of(b"a"), 7)])),
+        ] {
+            let plan = Plan {
+                numbers: vec![Some(seven)],
+                bounded,
+                may_repeat: true,
+                jumps: false,
+            };
+            let raise = plan.raise(&keys, Some("run 7")).unwrap();
+            assert!(raise.args_iter().eq(expected.args_iter()), "{bounded}");
+        }
     }
 }
