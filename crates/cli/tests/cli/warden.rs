@@ -393,6 +393,21 @@ fn ignoring_sigchld_does_not_hide_the_exit_status() {
 }
 
 #[test]
+fn blocking_sigchld_does_not_hide_the_end_of_the_job() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    let job_output = JobOutput::new(folder.path(), "w");
+    let mut command = without_terminal(&fleet, "env");
+    command.args(["--block-signal=CHLD", env!("CARGO_BIN_EXE_quorumlock")]);
+
+    // The first extension, which would also wake the warden, is minutes away.
+    let script = job_output.script("echo ready; exec sleep 0.1");
+    let mut running = Running::start(command, run("k --ttl 10m --max-ttl 10m", &script));
+    job_output.expect("ready");
+    assert!(eventually(WAIT_LIMIT, || !running.is_running()));
+    running.end().expect(0);
+}
+
+#[test]
 fn an_ignored_sighup_stays_ignored() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
     let job_output = JobOutput::new(folder.path(), "w");

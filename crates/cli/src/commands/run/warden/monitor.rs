@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
+use nix::sys::signal::{SIGCHLD, SigSet};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpid, getppid, setpgid, setsid, wait,
@@ -157,6 +158,8 @@ async fn supervise(
         .witness
         .then(|| Witness::start(command, Some(command)));
     let witness = witness.transpose()?;
+    // The caller may have blocked it. Only now, so that COMMAND inherits the caller's mask.
+    SigSet::from(SIGCHLD).thread_unblock()?;
     wire.send(Message::Ready(command.as_raw_nonzero().get()));
     let mut monitor = Warden {
         wire,
