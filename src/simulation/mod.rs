@@ -25,6 +25,7 @@ mod recoveries;
 mod refusals;
 mod regressions;
 mod rivals;
+mod scripted;
 mod search;
 mod shrink;
 mod sickness;

@@ -1,0 +1,185 @@
+//! A periodic job is neither repeated nor refused because its masters are slow, reconnect or change.
+
+use super::intercept::Gate;
+use super::{MOMENT, builder, connect, get, lose_data, mark, masters, restart, set, until};
+use crate::config::Topology;
+use crate::engine::period_replies;
+use crate::lock::{Guard, Period, PeriodState, Redlock};
+use crate::quorum::{PeriodCheck, PeriodReply, PeriodStart, PeriodVerdict, ServerTime};
+use crate::simulation::failovers::{PROMOTED, contended};
+use crate::simulation::group::NODES;
+use crate::simulation::plan::{Data, Fault, Kind, Link, Millis, Plan, TTL};
+use crate::simulation::races::passes_with;
+use crate::simulation::time::{now, sleep, span};
+use crate::simulation::world::World;
+use crate::sys::clock;
+use std::time::Duration;
+
+const RECORD: &str = "quorumlock:done:a";
+/// A period that starts so much later cannot have been recorded before any loss of data.
+const MUCH_LATER: Millis = 3_600_000;
+
+fn period_in(delay: Millis) -> Period {
+    Period::at(clock::wall() + span(delay), span(1), Duration::ZERO).unwrap()
+}
+
+async fn lock(redlock: &Redlock) -> Guard {
+    let lock = redlock.lock("a").ttl(span(TTL)).without_watchdog();
+    lock.acquire().await.unwrap()
+}
+
+/// Runs `work` while the handle reconnects to `master`, which takes a [`MOMENT`].
+async fn while_reconnecting<T>(
+    world: &World<'_>,
+    master: usize,
+    work: impl Future<Output = T>,
+) -> T {
+    let gate = Gate::before(world, master, "HELLO");
+    world
+        .network
+        .break_sockets(Link(Some(0), Some(master)), now());
+    gate.reached().await;
+    gate.interrupt(work, sleep(MOMENT)).await
+}
+
+fn group(topology: Topology) -> Plan {
+    Plan {
+        group: contended(topology, true, vec![]).group,
+        ..masters(1)
+    }
+}
+
+#[test]
+fn a_read_waits_for_a_master_that_is_reconnecting() {
+    passes_with(&masters(1), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        let guard = lock(&redlock).await;
+
+        let state = while_reconnecting(world, 0, guard.begin_period(period_in(0))).await;
+        assert_eq!(state.unwrap(), PeriodState::Due);
+    });
+}
+
+#[test]
+fn a_read_waits_for_a_slower_master_that_has_the_last_copy_of_the_record() {
+    passes_with(&masters(3), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        let guard = lock(&redlock).await;
+        let period = period_in(0);
+        let server = world.server_of(2);
+        set(server, RECORD, server.server_time().as_millis());
+
+        let gate = Gate::before(world, 2, "EVAL Period");
+        let state = gate
+            .interrupt(guard.begin_period(period), sleep(MOMENT / 2))
+            .await;
+        assert_eq!(state.unwrap(), PeriodState::Done);
+    });
+}
+
+/// If only master 0 recorded the claim, other clients would skip a job that never ran. A handle
+/// sends the claim as soon as it has read, so this test takes that step by itself.
+#[test]
+fn a_claim_waits_until_a_quorum_can_record_it() {
+    passes_with(&masters(3), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        world.server_of(2).fail();
+
+        let mut check = PeriodCheck::begin(true);
+        assert_eq!(check.handle_replies(&[PeriodReply::Unrecorded; 3]), None);
+        let start = PeriodStart {
+            time: world.server_of(0).server_time(),
+            is_zoned: false,
+        };
+
+        let claim = async {
+            redlock
+                .core()
+                .period_round(b"a"[..].into(), start, check)
+                .await
+        };
+        let replies = period_replies(&while_reconnecting(world, 1, claim).await.unwrap());
+        assert_eq!(check.handle_replies(&replies), Some(PeriodVerdict::Due));
+    });
+}
+
+#[test]
+fn a_record_also_reaches_a_master_that_is_reconnecting() {
+    passes_with(&masters(3), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        let guard = lock(&redlock).await;
+
+        let completion = guard.complete_period(period_in(0));
+        while_reconnecting(world, 2, completion).await.unwrap();
+        until(|| get(world.server_of(2), RECORD).is_some()).await;
+    });
+}
+
+#[test]
+fn forget_vouches_only_for_a_restarted_master_even_if_that_is_reconnecting() {
+    passes_with(&masters(3), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        lose_data(world, &redlock, &[2]).await;
+
+        let forget = redlock.lock("a").ttl(span(TTL)).forget_period();
+        while_reconnecting(world, 2, forget).await.unwrap();
+
+        let has_record =
+            |master| get(world.server_of(master), "quorumlock:done:a#forgotten").is_some();
+        assert_eq!([0, 1, 2].map(has_record), [false, false, true]);
+    });
+}
+
+/// The admission dates the marker back by a quarantine. But the master has accepted the record of a
+/// period from 90 s before its start, and has lost it later than that.
+#[test]
+fn a_manual_admission_does_not_vouch_for_a_period() {
+    passes_with(&masters(1), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        let period = period_in(90_000 - TTL / 10);
+        restart(world.server_of(0), Data::Empty);
+        until(|| world.marker(0).is_some()).await;
+        redlock.admit_masters(&[]).await.unwrap();
+
+        let guard = lock(&redlock).await;
+        assert_eq!(
+            guard.begin_period(period).await.unwrap(),
+            PeriodState::Unknown
+        );
+        let later = guard.begin_period(period_in(MUCH_LATER)).await;
+        assert_eq!(later.unwrap(), PeriodState::Due);
+    });
+}
+
+/// An operator's repair changes the marker of an intact master when it passes on a jump.
+#[test]
+fn a_read_is_repeated_if_the_marker_has_changed_without_a_loss() {
+    passes_with(&group(Topology::Sentinel), async |world| {
+        let server = world.server_of(0);
+        let redlock = connect(world, builder(world)).await;
+        let guard = lock(&redlock).await;
+
+        let since = world.marker(0).unwrap().since.max(ServerTime::LONG_AGO);
+        mark(server, since.plus(span(1)));
+        let state = guard.begin_period(period_in(MUCH_LATER)).await;
+        assert_eq!(state.unwrap(), PeriodState::Due);
+    });
+}
+
+/// The connection and the marker outlive both failovers.
+#[test]
+fn a_primary_that_was_replaced_since_the_grant_is_no_witness() {
+    passes_with(&group(Topology::Single), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        let guard = lock(&redlock).await;
+
+        for node in [PROMOTED, NODES.start] {
+            let failover = Fault(Kind::Failover(node, 0), now(), now() + MOMENT);
+            world.faults.add(failover, None);
+            sleep(3 * MOMENT).await;
+        }
+
+        let state = guard.begin_period(period_in(0)).await;
+        assert_eq!(state.unwrap(), PeriodState::Unknown);
+    });
+}
