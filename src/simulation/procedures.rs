@@ -135,9 +135,12 @@ fn tokens_grow_if_the_migration_precedes_the_repair() {
             all().bound_fence_storage().await.unwrap();
             let second = token(all()).await;
 
+            // Master 0 can learn of this token only from the repair.
+            let third = token(visitor(world, &[1, 2])).await;
             all().repair_masters().await.unwrap();
-            let third = token(visitor(world, &[0, 1])).await;
-            assert!(first < second && second < third && third < 100);
+
+            let fourth = token(visitor(world, &[0])).await;
+            assert!(first < second && second < third && third < fourth && fourth < 100);
         });
     }
 }

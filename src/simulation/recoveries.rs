@@ -126,12 +126,18 @@ fn a_replica_is_added_after_the_url_counts_it() {
             7_000,
         );
         let plan = contended(Topology::Sentinel, true, vec![absent]);
-        passes(&Plan {
+        let histories = passing_histories(&Plan {
             group: plan.group.map(|group| Replicated { replicas, ..group }),
             clients: vec![client(Fenced, 200, 100); 2],
             procedure: Some(Procedure::AddReplica),
             ..plan
         });
+
+        // By then the URL counts the replica, which has not started yet.
+        for history in histories {
+            let mut grants = history.holds.iter().map(|hold| hold.from);
+            assert!(grants.any(|granted| (6_000..7_000).contains(&granted)));
+        }
     }
 }
 

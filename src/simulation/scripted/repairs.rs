@@ -316,6 +316,25 @@ fn a_repair_succeeds_only_if_every_master_has_some_record_of_the_jump() {
     }
 }
 
+#[test]
+fn an_intact_group_gets_the_record_of_a_jump_and_keeps_its_vote() {
+    let plan = Plan {
+        group: contended(Topology::Sentinel, true, vec![]).group,
+        ..masters(3)
+    };
+
+    passes_with(&plan, async |world| {
+        let redlock = connect(world, builder(world)).await;
+        record_jump(world, &redlock, 1_000).await;
+
+        redlock.repair_masters().await.unwrap();
+        assert_eq!(recorded_repair(world, 0).unwrap().floor, Fence::new(1_000));
+
+        let diagnoses = redlock.diagnose(Restarts::Guarded).await.unwrap();
+        assert_eq!(diagnoses[0].membership, Membership::Member);
+    });
+}
+
 /// Its record of the jump would also say that it has all counters.
 #[test]
 fn a_master_that_changes_at_the_end_of_a_repair_gets_no_record_of_the_jump() {
