@@ -58,6 +58,10 @@ def fleet():
         with redlock, redlock.lock("admit the masters"):
             yield fleet
 
+        # The garbage collector could reach a socket before its client, and would warn.
+        for client in fleet.clients:
+            client.close()
+
 
 @pytest.fixture(scope="session")
 def database():

@@ -54,14 +54,41 @@ async def test_loss_cancels_the_body_and_not_the_task(memory):
     assert asyncio.current_task().cancelling() == 0
 
 
+@pytest.mark.parametrize("awaits_earlier", [False, True])
 @in_loop
-async def test_loss_in_a_body_that_never_awaits(memory):
+async def test_loss_in_a_body_that_never_awaits(memory, awaits_earlier):
     with pytest.raises(LockLost):
         async with memory.lock("k") as held:
+            if awaits_earlier:
+                await asyncio.sleep(0)
             memory.steal("k")
             wait_until(lambda: not held.is_held)
-    await asyncio.sleep(0)
+    await asyncio.sleep(0.01)
     assert asyncio.current_task().cancelling() == 0
+
+
+@in_loop
+async def test_early_release_cancels_nothing(memory, caplog):
+    async with memory.lock("k") as held:
+        await held.release_async()
+        await asyncio.sleep(0.01)
+    assert (asyncio.current_task().cancelling(), caplog.messages) == (0, [])
+
+
+@in_loop
+async def test_timeout_around_a_block_does_not_swallow_another_cancellation(memory):
+    async def work():
+        async with asyncio.timeout(None) as timeout, memory.lock("k"):
+            timeout.reschedule(0)
+            try:
+                await asyncio.Future()
+            finally:
+                task.cancel()
+                await asyncio.sleep(0)
+
+    task = asyncio.create_task(work())
+    await asyncio.wait([task])
+    assert task.cancelled()
 
 
 @pytest.mark.parametrize("stolen", [["outer"], ["inner"], ["inner", "outer"]])

@@ -143,3 +143,16 @@ def test_connections_that_would_not_wait_are_refused(refused, database):
         psycopg2.extras.wait_select(db)
         with pytest.raises(InvalidArgument, match="asynchronous"):
             barrier(db, *refused[1])
+
+
+def test_refusal_under_django_without_autocommit(refused, database):
+    async def main():
+        async with SYNC["django"](database, True):
+            db = django.db.connections["default"]
+            db.set_autocommit(False)
+            with pytest.raises(REFUSALS):
+                getattr(barriers, refused[0])(db, *refused[1])
+            db.rollback()
+            db.set_autocommit(True)
+
+    asyncio.run(main())

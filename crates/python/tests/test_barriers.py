@@ -118,3 +118,34 @@ def test_calls_are_marked_for_the_primary(db, database, memory, key):
             call()
             (statement,) = observer.execute(latest, [db.info.backend_pid]).fetchone()
             assert statement.startswith("/*NO LOAD BALANCE*/")
+
+
+def test_resources_are_checked_in_one_order(db, memory, key):
+    """Two transactions could otherwise deadlock on their rows."""
+    names = [f"{key}:b", f"{key}:a"]
+    with memory.lock(names, fenced=True) as old:
+        pass
+    with memory.lock(names, fenced=True) as new, db.transaction():
+        barriers.fence(db, new)
+    with pytest.raises(barriers.StaleFence, match=f"{key}:a"), db.transaction():
+        barriers.fence(db, old)
+
+
+def test_fence_needs_no_namespaces_in_an_older_installation(db, memory, key):
+    with memory.lock(key, fenced=True) as held, db.transaction(force_rollback=True):
+        db.execute("DROP SCHEMA quorumlock CASCADE; CREATE SCHEMA quorumlock")
+        db.execute(
+            "CREATE FUNCTION quorumlock.fence(text, bigint, text) RETURNS text"
+            " AS $$ SELECT set_config('test.token', $3, true) $$ LANGUAGE sql"
+        )
+        barriers.fence(db, held)
+        assert db.execute("SHOW test.token").fetchone() == {"test.token": held.token}
+
+
+def test_connection_without_autocommit_commits_only_the_installation(db, database, key):
+    db.execute("DROP SCHEMA quorumlock CASCADE")
+    with psycopg.connect(database) as connection:
+        barriers.install(connection)
+        for _ in range(2):
+            connection.rollback()
+            assert barriers.once(connection, key, "100").first

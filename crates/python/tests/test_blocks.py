@@ -6,6 +6,7 @@ import dataclasses
 import gc
 import itertools
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -105,6 +106,27 @@ def test_interruption_at_any_point_leaves_no_compatible_lock(memory, kind):
     assert step > 20
     kept.clear()
     gc.collect()  # While the warning about interrupted coroutines is ignored.
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda lock: lock.acquire(),
+        lambda lock: asyncio.run(lock.acquire_async()),
+        lambda lock: asyncio.run(lock.run_in_thread(int)),
+        use_with,
+    ],
+    ids=["acquire", "acquire_async", "run_in_thread", "with"],
+)
+def test_interruption_just_after_the_grant_leaves_no_lock(memory, monkeypatch, call):
+    def interrupt(*_):
+        raise Interrupted
+
+    # The traceback stays alive, so no destructor can do the clean-up.
+    with monkeypatch.context() as patch, pytest.raises(Interrupted) as _kept:
+        patch.setattr(_monitor.Watch, "__init__", interrupt)
+        call(memory.lock("k"))
+    assert_free(memory)
 
 
 def test_compatible_lock_is_held_until_its_release_method_runs(memory):
@@ -239,3 +261,55 @@ def test_loss_inside_an_async_context_manager_is_raised(memory):
 
     with pytest.raises(LockLost):
         asyncio.run(main())
+
+
+def test_exit_stacks_that_share_a_request_leave_their_own_blocks(memory):
+    read = memory.lock("k", shared=True)
+    with ThreadPoolExecutor(1) as pool, contextlib.ExitStack() as theirs:
+        with contextlib.ExitStack() as ours:
+            first, second = ours.enter_context(read), ours.enter_context(read)
+            other = pool.submit(theirs.enter_context, read).result()
+
+            # A third thread cannot tell which block is meant.
+            with ThreadPoolExecutor(1) as stranger, pytest.raises(RuntimeError, match="not enter"):
+                stranger.submit(read.__exit__, None, None, None).result()
+
+        assert [held.is_held for held in (first, second, other)] == [False, False, True]
+    assert_free(memory)
+
+
+def test_async_exit_stack_leaves_only_its_own_permit(memory):
+    async def main():
+        permit = memory.lock("k", permits=2)
+        async with contextlib.AsyncExitStack() as stack:
+            first = await stack.enter_async_context(permit)
+            async with permit as second:
+                await stack.aclose()
+                assert (first.is_held, second.is_held) == (False, True)
+
+    asyncio.run(main())
+
+
+def test_lock_that_is_entered_by_the_enter_method_of_another_stays_apart(memory):
+    class Subclass(compat.Lock):
+        def __enter__(self):
+            self.first = stack.enter_context(memory.lock("first"))
+            return super().__enter__()
+
+    with contextlib.ExitStack() as stack:
+        with Subclass(memory, "k") as lock:
+            pass
+        assert lock.first.is_held
+    assert_free(memory, "first")
+
+
+def test_current_is_the_outer_lock_again_after_an_inner_call(memory):
+    @memory.lock("outer")
+    async def outer():
+        held = quorumlock.current()
+        memory.lock("inner")(int)()
+        assert quorumlock.current() is held
+        await memory.lock("inner")(asyncio.sleep)(0)
+        assert quorumlock.current() is held
+
+    asyncio.run(outer())

@@ -125,3 +125,20 @@ def test_forked_gevent_worker(program):
             print(os.waitpid(-1, 0)[1])
     """
     program(code, before=GEVENT).finish("0\n")
+
+
+def test_wait_outlasts_the_greenlet_that_wakes_it(program, redlock, key):
+    code = """
+        waiter = gevent.spawn(redlock.lock(key)(print), "acquired")
+        gevent.sleep(0.01)
+
+        # An exception from a signal handler could end it in the same way.
+        gevent.kill(quorumlock._wait._hubs[gevent.get_hub()]._reader)
+        gevent.sleep(0.01)
+        print("killed")
+        waiter.get()
+    """
+    with redlock.lock(key):
+        child = program(code, before=GEVENT)
+        child.expect("killed")
+    child.finish("acquired\n")

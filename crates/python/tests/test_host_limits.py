@@ -8,7 +8,7 @@ import redis
 
 import servers
 
-SHORTAGE = """
+LIMITS = """
     import contextlib, logging, pathlib, resource
     logging.disable()
 
@@ -34,8 +34,10 @@ SHORTAGE = """
             if is_root:
                 os.setresuid(0, 0, 0)
             resource.setrlimit(limit, usual)
+"""
 
-    held = redlock.lock(f"{key}:held", ttl=60).acquire()
+SHORTAGE = f"""{LIMITS}
+    held = redlock.lock(f"{{key}}:held", ttl=60).acquire()
 """
 
 RECOVERY = """
@@ -193,3 +195,39 @@ def test_waiters_without_threads_get_their_turn(program, fleet, redlock, key):
         child = program(SHORTAGE + scenario.rstrip() + RECOVERY, urls)
         child.expect("waiting")
     child.finish("1000\n")
+
+
+def test_first_use_without_threads_spoils_no_later_one(program):
+    scenario = """
+    import queue, quorumlock.testing
+    memory, losses = quorumlock.testing.InMemory(), queue.Queue()
+    with shortage("NPROC"), contextlib.suppress(quorumlock.Error, OSError):
+        memory.lock("first", wait=0).acquire()
+
+    # A report needs the package's thread, and the end of a wait needs that of the timers.
+    held = memory.lock(key, on_loss=losses.put).acquire()
+    memory.steal(key)
+    print(type(losses.get()).__name__)
+    try:
+        memory.lock(key, wait=0.2).acquire()
+    except quorumlock.Unavailable:
+        print("refused")
+    """
+    program(LIMITS + scenario).finish("LockLost\nrefused\n")
+
+
+def test_lack_of_threads_loses_no_callback_and_leaves_no_lock(program):
+    scenario = """
+    import concurrent.futures.thread, queue, quorumlock.testing
+    memory, losses = quorumlock.testing.InMemory(), queue.Queue()
+    held = memory.lock("stolen", on_loss=losses.put).acquire()
+    with shortage("NPROC", keeps_idle_thread=True):
+        memory.steal("stolen")
+        print(type(losses.get()).__name__)
+        try:
+            asyncio.run(memory.lock(key).run_in_thread(print, "ran"))
+        except RuntimeError:
+            with memory.lock(key, wait=10):
+                print("free")
+    """
+    program(LIMITS + scenario).finish("LockLost\nfree\n")

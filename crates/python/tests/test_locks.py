@@ -14,8 +14,10 @@ from datetime import timedelta
 
 import psycopg
 import pytest
+import redis
 
 import quorumlock
+import servers
 from quorumlock import LockHeld, LockLost, NoQuorum, Redlock
 from quorumlock.testing import InMemory
 from servers import wait_until
@@ -105,6 +107,19 @@ def test_several_resources_have_their_own_fences():
         assert held.fences == {key: 2, binary: 1}
         with pytest.raises(LockHeld):
             redlock.lock(binary, wait=0).acquire()
+
+
+def test_fence_says_when_it_may_repeat(key, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_FENCE_JUMP", "off")
+    with servers.redis() as master, redis.Redis.from_url(master.url) as admin:
+        with Redlock(master.url, timeout=20) as client, client.lock(key, fenced=True) as held:
+            assert not held.fence_may_repeat
+
+        # The marker of a master that was admitted manually, without its counters.
+        admin.set("quorumlock:member", f"member {admin.info()['run_id']} 1 60000")
+        with Redlock(master.url, timeout=20) as client:
+            with client.lock(f"{key}:other", fenced=True) as held:
+                assert held.fence_may_repeat
 
 
 def test_loss_is_raised_by_check_and_on_exit(memory):
@@ -205,8 +220,14 @@ def test_decorator_refuses_work_that_would_run_after_the_release(memory):
     async def later():
         pass
 
+    async def rows():
+        yield
+
+    for generator in (lambda: (yield), rows):
+        with pytest.raises(TypeError, match="generator"):
+            memory.lock("k")(generator)
     with pytest.raises(TypeError, match="generator"):
-        memory.lock("k")(lambda: (yield))
+        memory.lock("k")(lambda: rows())()
     with pytest.raises(TypeError, match="coroutine"):
         memory.lock("k")(lambda: later())()
 
@@ -240,6 +261,10 @@ def test_decorator_refuses_work_that_would_run_after_the_release(memory):
         ("k", {"once_per": 0}, ValueError, "period"),
         ("k", {"once_per": 60, "offset": 60}, ValueError, "offset"),
         ("k", {"once_per": 60, "shared": True}, ValueError, "exclusive"),
+        ("k", {"once_per": 60, "permits": 2}, ValueError, "exclusive"),
+        (["a", "b"], {"once_per": 60}, ValueError, "one resource"),
+        ("k", {"once_per": "day", "offset": "3 am"}, ValueError, "offset"),
+        ("k", {"offset": 60}, ValueError, "need once_per"),
         ("k", {"once_per": "1M"}, ValueError, "'month'"),
         ("k", {"once_per": "day", "time_zone": "Europe/Bonn"}, ValueError, "Europe/Bonn"),
         ("k", {"once_per": "day", "time_zone": 1}, TypeError, "time_zone"),

@@ -2,9 +2,12 @@
 
 import asyncio
 import contextlib
+import functools
+import os
 import select
 import signal
 import socket
+import sys
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -12,6 +15,7 @@ from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
+import redis
 
 import servers
 from quorumlock import AlreadyDone, LockLost, NoQuorum, Redlock, _monitor
@@ -113,14 +117,90 @@ def test_job_stopped_by_a_restored_handler_is_not_recorded(memory):
     assert memory.status("k").last_period is None
 
 
-def test_job_that_deletes_its_arguments_is_recorded(memory):
-    def job(day, frame):
-        del day, frame
+class Stop:
+    def __call__(self, *arguments):
+        del arguments
         raise SystemExit(0)
 
+
+def uninstall_and_stop(*arguments):
+    signal.signal(arguments[0], signal.SIG_IGN)
+    raise SystemExit(0)
+
+
+@pytest.mark.parametrize(
+    "handler",
+    [Stop(), functools.partial(Stop(), "reason"), uninstall_and_stop],
+    ids=["object", "partial", "variadic"],
+)
+def test_job_stopped_by_another_kind_of_handler_is_not_recorded(memory, handler):
+    previous = signal.signal(signal.SIGTERM, handler)
+    try:
+        with pytest.raises(SystemExit), memory.lock("k", **TODAY):
+            signal.raise_signal(signal.SIGTERM)
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+    assert memory.status("k").last_period is None
+
+
+@pytest.mark.parametrize("status", [1, "failed"])
+def test_job_that_exits_with_a_failure_is_not_recorded(memory, status):
+    with pytest.raises(SystemExit), memory.lock("k", **TODAY):
+        raise SystemExit(status)
+    assert memory.status("k").last_period is None
+
+
+def delete_arguments_and_exit(day, frame):
+    del day, frame
+    raise SystemExit(0)
+
+
+def exit_with_parameters_like_a_handler(signal_column, data_frame):
+    raise SystemExit(0)
+
+
+def exit_while_handling_an_error(*_):
+    try:
+        raise KeyError from OSError()
+    except KeyError as error:
+        error.__context__ = error  # Python breaks only the cycles that it would create itself.
+        sys.exit(0)
+
+
+@pytest.mark.parametrize(
+    "job",
+    [delete_arguments_and_exit, exit_with_parameters_like_a_handler, exit_while_handling_an_error],
+)
+def test_exit_that_only_resembles_an_interruption_is_recorded(memory, job):
     with pytest.raises(SystemExit), memory.lock("k", **TODAY):
         job(1, 2)
     assert memory.status("k").last_period is not None
+
+
+def test_lock_lasts_until_the_record_even_if_the_exit_is_never_awaited():
+    async def finish(lock):
+        guard = (await lock.__aenter__())._guard  # A `Held` would itself keep the lock.
+        os.kill(master.pid, signal.SIGSTOP)
+        try:
+            lock.__aexit__(None, None, None).close()
+            assert guard.is_held()
+        finally:
+            os.kill(master.pid, signal.SIGCONT)
+
+    with servers.redis() as master, Redlock(master.url, timeout=20) as redlock:
+        lock = redlock.lock("k", ttl=60, **TODAY)
+        asyncio.run(finish(lock))
+        with pytest.raises(AlreadyDone), lock:
+            pass
+
+
+def test_failed_record_does_not_hide_a_loss(key):
+    with servers.redis() as master, redis.Redis.from_url(master.url) as admin:
+        with Redlock(master.url, timeout=20) as redlock, pytest.raises(LockLost):
+            with redlock.lock(key, watchdog=False, **TODAY):
+                admin.delete(key)
+                all_but_the_record = (f"~{key}", "~quorumlock:[^d]*")
+                admin.execute_command("ACL", "SETUSER", "default", "resetkeys", *all_but_the_record)
 
 
 def test_job_whose_worker_process_was_stopped_is_not_recorded(program, redlock, key):
@@ -140,11 +220,12 @@ def test_job_whose_worker_process_was_stopped_is_not_recorded(program, redlock, 
 def test_job_that_returns_a_future_is_recorded_only_after_its_success(memory, kind):
     async def main():
         job = memory.lock("k", **TODAY)(lambda future: future)
-        pending, failed, succeeded = kind(), kind(), kind()
+        pending, cancelled, failed, succeeded = kind(), kind(), kind(), kind()
+        cancelled.cancel()
         failed.set_exception(OSError())
         succeeded.set_result(None)
         assert memory.lock("k")(lambda: pending)() is pending
-        for future in (pending, failed):
+        for future in (pending, cancelled, failed):
             with pytest.raises(TypeError, match="wait for its result"):
                 job(future)
         assert pending.cancelled()
@@ -167,7 +248,7 @@ def test_jobs_own_exit_is_recorded(program, redlock, key):
     assert redlock.status(key).last_period is not None
 
 
-@pytest.mark.parametrize("form", ["sync", "async"])
+@pytest.mark.parametrize("form", ["sync", "async", "thread"])
 def test_job_does_not_start_with_a_lost_lock(memory, monkeypatch, form):
     def paused(watch, *args, **kwargs):
         start(watch, *args, **kwargs)
@@ -175,7 +256,7 @@ def test_job_does_not_start_with_a_lost_lock(memory, monkeypatch, form):
         wait_until(lambda: not watch.guard.is_held())
 
     async def job():
-        with pytest.raises(LockLost):
+        with pytest.raises(LockLost) as _kept:
             async with memory.lock("k", **TODAY):
                 pytest.fail("the job started")
         await asyncio.sleep(0.01)  # No cancellation is left over.
@@ -184,6 +265,9 @@ def test_job_does_not_start_with_a_lost_lock(memory, monkeypatch, form):
     monkeypatch.setattr(_monitor.Watch, "start", paused)
     if form == "async":
         asyncio.run(job())
+    elif form == "thread":
+        with pytest.raises(LockLost):
+            asyncio.run(memory.lock("k", **TODAY).run_in_thread(pytest.fail, "the job started"))
     else:
         with pytest.raises(LockLost), memory.lock("k", **TODAY):
             pytest.fail("the job started")
@@ -251,6 +335,13 @@ def test_status_shows_readers_and_waiters(redlock, fleet, key):
             pool.submit(other.lock(key)(int))
             wait_until(lambda: redlock.status(key).waiters == 1)
             assert (redlock.status(key).state, redlock.status(key).fence) == ("held", held.fence)
+
+
+def test_status_needs_a_quorum(memory):
+    memory.fail(0)
+    memory.fail(1)
+    with pytest.raises(NoQuorum):
+        memory.status("k")
 
 
 def test_status_names_what_it_may_not_read():

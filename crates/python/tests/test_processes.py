@@ -138,6 +138,26 @@ def test_exit_does_not_wait_for_hung_masters(program):
         program(code, [master.url]).finish()
 
 
+@pytest.mark.parametrize("hangs", [False, True])
+def test_exit_gives_a_running_loss_callback_a_limited_time(program, hangs):
+    program(f"""
+        import logging, quorumlock.testing
+        logging.disable()
+        if not {hangs}:
+            quorumlock._connection._EXIT_SECONDS = 600
+
+        def on_loss(_):
+            called.set()
+            time.sleep(600 if {hangs} else 0.3)
+            print("finished")
+
+        memory, called = quorumlock.testing.InMemory(), threading.Event()
+        held = memory.lock(key, on_loss=on_loss).acquire()
+        memory.steal(key)
+        called.wait()
+    """).finish("" if hangs else "finished\n")
+
+
 def test_later_exit_handler_can_lock(program):
     code = """
         @redlock.lock(key)

@@ -88,6 +88,42 @@ def test_early_release_ends_only_its_own_block(memory):
             assert new.token != inner.token
 
 
+def test_end_of_a_released_block_leaves_its_successor_open(memory):
+    with contextlib.ExitStack() as stack:
+        with nesting(memory) as first:
+            first.release()
+            stack.enter_context(nesting(memory))
+        assert can_enter(memory) and not elsewhere(can_enter, memory)
+
+
+def test_block_acquires_if_the_outer_one_ends_as_it_enters(memory, monkeypatch):
+    with nesting(memory) as outer:
+        monkeypatch.setattr(_nesting.Nest, "check", lambda *_: elsewhere(outer.release))
+        with nesting(memory, wait=10) as inner:
+            assert inner.is_held and inner.token != outer.token
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_dropped_block_releases_once_the_others_have_left(memory):
+    with contextlib.ExitStack() as stack:
+        outer = stack.enter_context(nesting(memory))
+        inner = nesting(memory).__enter__()
+    assert inner.is_held and not outer.is_held
+
+    del inner
+    assert_free(memory)
+
+
+def test_lost_lock_whose_exit_was_interrupted_can_be_taken_again(memory):
+    with pytest.raises(Interrupted) as _kept, contextlib.ExitStack() as stack:
+        with nesting(memory, ttl=0.3, watchdog=False, wait=None) as lost:
+            servers.wait_until(lambda: not lost.is_held)
+            stack.enter_context(interrupted_at(0))
+
+    with nesting(memory, wait=10) as held:
+        assert held.is_held
+
+
 def test_clients_and_names_do_not_mix(fleet, redlock, key):
     with nesting(redlock, key, wait=None) as held, Redlock(fleet.urls) as other:
         with pytest.raises(LockHeld), nesting(other, key, wait=0.5):
@@ -516,6 +552,21 @@ def test_loss_is_raised_by_each_block_and_reported_once(memory, caplog):
     assert losses.get(timeout=60) is others.get(timeout=60)
     assert losses.empty() and left.empty() and caplog.text.count("was lost") == 1
     assert not can_enter(memory)  # The thief has it.
+
+
+def test_loss_reaches_only_the_open_block_while_it_runs(memory):
+    losses, left = queue.Queue(), queue.Queue()
+    with pytest.raises(LockLost), nesting(memory, on_loss=left.put) as outer:
+        with nesting(memory, on_loss=losses.put) as inner:
+            outer.release()
+            memory.steal("k")
+
+            assert isinstance(losses.get(timeout=60), LockLost)
+            with pytest.raises(LockLost, match="was lost"):
+                inner.check()
+            with pytest.raises(LockLost, match="already released"):
+                outer.check()
+    assert left.empty()
 
 
 def test_loss_cancels_once(memory):

@@ -1,5 +1,6 @@
 """The log, statistics and the callback on loss."""
 
+import asyncio
 import ctypes
 import logging
 import os
@@ -26,14 +27,41 @@ def test_loss_is_reported_once_while_the_body_runs(memory, key, logged, caplog):
     assert sum(key in record.getMessage() for record in caplog.records) == 1
 
 
-def test_loss_found_by_the_release_is_reported(redlock, fleet, key, logged):
+@pytest.mark.parametrize("form", ["release", "release_async", "block"])
+def test_loss_found_by_the_release_is_reported(redlock, fleet, key, logged, form):
     losses = queue.Queue()
-    held = redlock.lock(key, watchdog=False, on_loss=losses.put).acquire()
-    fleet.steal(key)
+    lock = redlock.lock(key, watchdog=False, on_loss=losses.put)
     with pytest.raises(LockLost) as raised:
-        held.release()
+        if form == "block":
+            lock(fleet.steal)(key)
+        else:
+            held = lock.acquire()
+            fleet.steal(key)
+            held.release() if form == "release" else asyncio.run(held.release_async())
     assert losses.get(timeout=60) is raised.value
     logged(key, "on release")
+
+
+def test_release_of_a_dropped_block_is_no_loss(memory, logged, caplog):
+    losses = queue.Queue()
+    with pytest.warns(ResourceWarning):
+        memory.lock("k", on_loss=losses.put).__enter__()
+
+    # Ends are reported in order, so a report of the first lock would precede this one.
+    held = memory.lock("k", on_loss=losses.put).acquire()
+    memory.steal("k")
+    assert isinstance(losses.get(timeout=60), LockLost)
+    logged("was lost")
+    assert losses.empty() and not held.is_held
+
+
+def test_log_filter_that_raises_stops_no_later_report(memory, monkeypatch):
+    losses = queue.Queue()
+    monkeypatch.setattr(logging.getLogger("quorumlock"), "filters", [lambda _: 1 / 0])
+    for name in ("first", "second"):
+        held = memory.lock(name, on_loss=losses.put).acquire()
+        memory.steal(name)
+        assert name in str(losses.get(timeout=60)) and not held.is_held
 
 
 def test_callback_that_blocks_or_fails_affects_no_other(memory, logged):
