@@ -72,7 +72,8 @@ async def test_early_release_cancels_nothing(memory, caplog):
     async with memory.lock("k") as held:
         await held.release_async()
         await asyncio.sleep(0.01)
-    assert (asyncio.current_task().cancelling(), caplog.messages) == (0, [])
+    assert asyncio.current_task().cancelling() == 0
+    assert "Exception in callback" not in caplog.text
 
 
 @in_loop

@@ -279,6 +279,12 @@ def test_bad_argument_names_its_cause(memory, resource, options, error, cause):
         memory.lock(resource, **options).__enter__()
 
 
+def test_none_stands_for_the_default(memory):
+    options = ("ttl", "wait", "on_loss", "permits", "label", "once_per", "offset", "time_zone")
+    with memory.lock("k", **dict.fromkeys(options)) as held:
+        assert held.is_held and held.slot is None
+
+
 def test_a_proxy_for_bytes_is_a_name(memory):
     from django.utils.functional import SimpleLazyObject
 

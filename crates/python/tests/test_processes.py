@@ -64,6 +64,20 @@ def test_child_of_a_fork_without_handlers_gets_no_connection_of_its_parent(progr
     """).finish("0 1\n")
 
 
+def test_child_closes_no_wake_up_socket_of_its_parent(program):
+    """A process that daemonizes closes all descriptors itself, and may reuse their numbers."""
+    program("""
+        notifier = quorumlock._native.Notifier(socket=True)
+        descriptor = notifier.descriptor()
+        if os.fork() == 0:
+            os.dup2(sys.stdout.fileno(), descriptor)
+            del notifier
+            os.write(descriptor, b"open")
+            os._exit(0)
+        os.wait()
+    """).finish("open")
+
+
 def test_fork_while_other_threads_lock(program):
     program("""
         def churn():
@@ -104,6 +118,7 @@ def test_destructors_at_exit_release_nothing(program, fleet, key):
         import gc
         blocks = [redlock.lock(key).__enter__()]
         def destroy():
+            blocks[0]._watch.stop()  # Finalization may drop this reference to the lock, too.
             blocks.clear()
             gc.collect()
             # A release would reach the masters before these round trips.

@@ -93,6 +93,7 @@ def test_end_of_a_released_block_leaves_its_successor_open(memory):
         with nesting(memory) as first:
             first.release()
             stack.enter_context(nesting(memory))
+        first.release()
         assert can_enter(memory) and not elsewhere(can_enter, memory)
 
 
@@ -601,6 +602,20 @@ def test_loss_cancels_only_while_an_async_block_is_open(memory):
     finished = []
     asyncio.run(main())
     assert finished
+
+
+def test_loss_does_not_cancel_after_an_interrupted_exit(memory):
+    async def main():
+        with pytest.raises(LockLost), nesting(memory):
+            with pytest.raises(Interrupted) as _kept, contextlib.ExitStack() as stack:
+                async with nesting(memory) as inner:
+                    stack.enter_context(interrupted_at(0))
+            memory.steal("k")
+            await asyncio.sleep(0.05)
+            inner.release()
+        return asyncio.current_task().cancelling()
+
+    assert asyncio.run(main()) == 0
 
 
 def test_cancellation_leaves_the_blocks_that_it_reaches(memory):

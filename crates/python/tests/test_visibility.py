@@ -42,7 +42,7 @@ def test_loss_found_by_the_release_is_reported(redlock, fleet, key, logged, form
     logged(key, "on release")
 
 
-def test_release_of_a_dropped_block_is_no_loss(memory, logged, caplog):
+def test_release_of_a_dropped_block_is_no_loss(memory, logged):
     losses = queue.Queue()
     with pytest.warns(ResourceWarning):
         memory.lock("k", on_loss=losses.put).__enter__()
@@ -56,12 +56,17 @@ def test_release_of_a_dropped_block_is_no_loss(memory, logged, caplog):
 
 
 def test_log_filter_that_raises_stops_no_later_report(memory, monkeypatch):
-    losses = queue.Queue()
-    monkeypatch.setattr(logging.getLogger("quorumlock"), "filters", [lambda _: 1 / 0])
+    def fail(record):
+        messages.append(record.getMessage())
+        raise ZeroDivisionError
+
+    losses, messages = queue.Queue(), []
+    monkeypatch.setattr(logging.getLogger("quorumlock"), "filters", [fail])
     for name in ("first", "second"):
         held = memory.lock(name, on_loss=losses.put).acquire()
         memory.steal(name)
         assert name in str(losses.get(timeout=60)) and not held.is_held
+    servers.wait_until(lambda: any("second" in message for message in messages))
 
 
 def test_callback_that_blocks_or_fails_affects_no_other(memory, logged):
