@@ -43,7 +43,7 @@ def test_loop_misses_no_loss_or_timeout(program, mechanism):
     program(LOOP + code, before=EXHAUST).finish("LockLost\nLockHeld\n")
 
 
-@pytest.mark.parametrize("mechanism", ["socket", "thread"])
+@pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_interrupted_loop_loses_no_wake_up(program, mechanism):
     code = f"""
         # As a signal handler could, this raises once the wake-up has been taken.
