@@ -14,7 +14,7 @@ const PROMOTED: &str = "
     CREATE TABLE processes (backend_type text, backend_start timestamptz);
     CREATE FUNCTION pg_stat_get_activity(int)
         RETURNS TABLE (backend_type text, backend_start timestamptz, datid oid) LANGUAGE sql
-        AS 'SELECT *, NULL::oid FROM processes';
+        AS 'SELECT *, NULL::oid FROM processes WHERE $1 IS NULL';
     CREATE FUNCTION pg_control_system(OUT system_identifier int8) LANGUAGE sql AS 'SELECT 0::int8';
     CREATE FUNCTION pg_postmaster_start_time() RETURNS timestamptz LANGUAGE sql
         AS $$ SELECT now() - interval '2 hours' $$;

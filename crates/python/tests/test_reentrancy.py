@@ -567,6 +567,11 @@ def test_loss_reaches_only_the_open_block_while_it_runs(memory):
                 inner.check()
             with pytest.raises(LockLost, match="already released"):
                 outer.check()
+
+    # Ends are reported in order, so a call of `left.put` would precede this report.
+    with pytest.raises(LockLost), memory.lock("later", on_loss=losses.put):
+        memory.steal("later")
+        assert isinstance(losses.get(timeout=60), LockLost)
     assert left.empty()
 
 

@@ -96,12 +96,13 @@ pthread_sigmask(SIG_BLOCK, [SIGTERM])
 print(\"ready\")
 while sigwait([SIGTERM]): print(\"asked\")'";
 
-    for _ in 0..15 {
-        let case = start("--grace 100ms", counts_terms);
+    // On a busy host, KILL can end a job before it has printed its TERM.
+    let terms = [(); 15].map(|()| {
+        let case = start("--grace 200ms", counts_terms);
         case.running.signal(Signal::KILL);
-        let terms = case.job_output.ended(WAIT_LIMIT);
-        assert!(terms.len() <= 1, "{terms:?}");
-    }
+        case.job_output.ended(WAIT_LIMIT).len()
+    });
+    assert_eq!(terms.iter().max(), Some(&1), "{terms:?}");
 }
 
 #[test]
@@ -400,11 +401,15 @@ fn blocking_sigchld_does_not_hide_the_end_of_the_job() {
     command.args(["--block-signal=CHLD", env!("CARGO_BIN_EXE_quorumlock")]);
 
     // The first extension, which would also wake the warden, is minutes away.
-    let script = job_output.script("echo ready; exec sleep 0.1");
+    let script = job_output.script("echo ready; exec sleep 100");
     let mut running = Running::start(command, run("k --ttl 10m --max-ttl 10m", &script));
     job_output.expect("ready");
+
+    let warden = children(running.pid())[0];
+    await_state(warden, &['S']);
+    kill_process(children(warden)[0], Signal::KILL).unwrap();
     assert!(eventually(WAIT_LIMIT, || !running.is_running()));
-    running.end().expect(0);
+    assert_eq!(running.end().code(), 137);
 }
 
 #[test]
