@@ -225,13 +225,22 @@ async fn a_login_that_hangs_delays_no_other() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn revoked_functions_are_not_called() {
-    for function in ["pg_last_wal_receive_lsn", "pg_last_xact_replay_timestamp"] {
+async fn a_revoked_function_costs_at_most_one_logged_error_for_a_handle() {
+    for (function, expected_errors) in [
+        ("has_function_privilege(oid, text)", 0),
+        ("pg_last_wal_receive_lsn", 1),
+        ("pg_last_xact_replay_timestamp", 1),
+    ] {
         let server = Postgres::start();
         let sql = format!("CREATE USER app; REVOKE EXECUTE ON FUNCTION {function} FROM PUBLIC");
         server.sql(&sql).unwrap();
 
-        assert_no_quarantine("app", &server).await;
-        assert!(!server.log().contains("ERROR"), "{}", server.log());
+        // Each lock takes a login of its own.
+        let locks = connect_as("app", &server).await;
+        let _first = locks.lock(1).try_acquire().await.unwrap();
+        let _second = locks.lock(2).try_acquire().await.unwrap();
+
+        let log = server.log();
+        assert_eq!(log.matches("ERROR").count(), expected_errors, "{log}");
     }
 }

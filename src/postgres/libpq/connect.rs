@@ -12,7 +12,7 @@ use super::worker::Worker;
 use crate::config::Credentials;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{bad_setting, describe, from_io, from_postgres, pooled, with_timeout};
-use crate::postgres::quarantine::{History, Quarantine, Recovery, WalWriter};
+use crate::postgres::quarantine::{History, Quarantine, WalWriter};
 use crate::postgres::session::{Path, RESPONSE_TIMEOUT, Session};
 use crate::quorum::Moment;
 use crate::sys::{blocking, clock};
@@ -307,10 +307,7 @@ impl Connector {
         let identified = clock::now();
 
         let started = column(identity, "started")?;
-        let recovery = match column(identity, "shows_recovery")? {
-            true => self.recovery.read(session, started).await?,
-            false => Recovery::default(),
-        };
+        let recovery = self.recovery.read(session, started).await?;
         let wal_writer = match column(identity, "wal_writer")? {
             Some(date) => WalWriter::Started(date),
             None if column(identity, "shows_processes")? => WalWriter::NotStarted,

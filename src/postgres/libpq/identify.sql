@@ -11,9 +11,6 @@ SELECT current_setting('server_version_num')::int4 AS version,
        has_any_column_privilege('pg_catalog.pg_roles', 'SELECT') AS shows_roles,
        has_any_column_privilege('pg_catalog.pg_database', 'SELECT') AS shows_databases,
        to_regproc('pg_catalog.plpgsql_call_handler') IS NOT NULL AS knows_plpgsql,
-       coalesce(has_function_privilege(to_regproc('pg_catalog.pg_last_wal_receive_lsn'), 'EXECUTE')
-           AND has_function_privilege(to_regproc('pg_catalog.pg_last_xact_replay_timestamp'), 'EXECUTE'),
-           false) AS shows_recovery,
        -- Times are in milliseconds.
        (1000 * extract(epoch FROM coalesce(
            nullif(current_setting('quorumlock.longest_ttl', true), ''), '30s')::interval))::int8 AS max_ttl,

@@ -1,8 +1,8 @@
 //! Asks a server what it has replayed, which reveals that it is a promoted standby.
 //!
-//! Aurora refuses these functions, and logs each call. So a handle asks no more after a refusal. Until
-//! it has had a first reply, simultaneous logins to one server share that query. Later ones do not,
-//! since one slow connection would then delay the others.
+//! Aurora and hardened servers refuse these functions, and log each call. So a handle asks no more
+//! after a refusal. Until it has had a first reply, simultaneous logins to one server share that query.
+//! Later ones do not, since one slow connection would then delay the others.
 
 use crate::master::Fault;
 use crate::postgres::fault::from_postgres;
