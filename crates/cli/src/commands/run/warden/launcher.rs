@@ -40,7 +40,7 @@ pub(super) fn main(arguments: &[OsString]) -> Exit {
         return Exit::Other;
     };
     // From here on, the warden's death kills this process, also after exec.
-    tree::die_with_parent(rustix::process::Signal::KILL);
+    tree::set_parent_death_signal(rustix::process::Signal::KILL);
     let orphaned = getppid()
         .is_none_or(|parent| u64::from(parent.as_raw_nonzero().get().unsigned_abs()) != warden);
     if orphaned {

@@ -135,7 +135,7 @@ async fn supervise(
     let mut signals = Signals::of(&[&[Signal::CHILD, Signal::TSTP], ENDING].concat())?;
     // Detects the parent's death even if another process keeps the socket open. Linux also sends this
     // signal while the parent's threads exit one by one, so it must be none that COMMAND would get.
-    tree::die_with_parent(Signal::CHILD);
+    tree::set_parent_death_signal(Signal::CHILD);
     let mut wire = Wire::new(socket)?;
     let Message::Deadline(deadline) = first else {
         return Err(std::io::Error::other("no deadline"));

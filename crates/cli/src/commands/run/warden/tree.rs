@@ -27,8 +27,8 @@ pub(super) fn socket_on_stdin() -> io::Result<UnixStream> {
     Ok(UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?))
 }
 
-/// Sets the parent-death signal (Linux only).
-pub(super) fn die_with_parent(signal: Signal) {
+/// Asks for `signal` when the parent exits (Linux only).
+pub(super) fn set_parent_death_signal(signal: Signal) {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::set_parent_process_death_signal(Some(signal)) {
         debug_assert!(false, "PR_SET_PDEATHSIG: {error}");
