@@ -200,25 +200,11 @@ impl fmt::Display for QuarantineCause {
 mod tests {
     use super::QuarantineCause::*;
     use super::*;
-    use crate::master::ServerReport;
-    use redis::Value;
+    use crate::master::restart::snapshot::tests::group;
 
     const MEMBER: &str = "member a 0 60000";
     const PROMOTED: &str = "second_repl_offset:7";
     const QUARANTINE: Duration = Duration::from_secs(60);
-
-    /// A reading of a group with as many keys as are `stored`. Its process is `a`, its replication ID
-    /// is `id`, and `lines` are further lines of `INFO`, separated by spaces.
-    fn group(lines: &str, stored: &[&str]) -> Snapshot {
-        let text = |text: &str| Value::BulkString(text.into());
-        let info = format!("run_id:a master_replid:id {lines} ").replace(' ', "\r\n");
-        let time = Value::Array(vec![text("1000000"), text("0")]);
-        let report = ServerReport::parse_all(text(&info), time).unwrap();
-
-        let keys = vec![Vec::new(); stored.len()];
-        let value = |index: usize| stored.get(index).copied().unwrap_or_default().into();
-        Snapshot::new(report, keys, [0, 1, 2, 3].map(value), true)
-    }
 
     fn server(lines: &str, stored: &[&str]) -> Snapshot {
         Snapshot {

@@ -202,7 +202,7 @@ impl Snapshot {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use redis::Value;
 
@@ -210,7 +210,7 @@ mod tests {
 
     /// A reading of a group with as many keys as are `stored`. Its process is `a`, its replication ID
     /// is `id`, and `lines` are further lines of `INFO`, separated by spaces.
-    fn group(lines: &str, stored: &[&str]) -> Snapshot {
+    pub(crate) fn group(lines: &str, stored: &[&str]) -> Snapshot {
         let text = |text: &str| Value::BulkString(text.into());
         let info = format!("run_id:a master_replid:id {lines} ").replace(' ', "\r\n");
         let time = Value::Array(vec![text("1000000"), text("0")]);
