@@ -228,6 +228,7 @@ async fn a_login_that_hangs_delays_no_other() {
 async fn a_revoked_function_costs_at_most_one_logged_error_for_a_handle() {
     for (function, expected_errors) in [
         ("has_function_privilege(oid, text)", 0),
+        ("int48mul", 0),
         ("pg_last_wal_receive_lsn", 1),
         ("pg_last_xact_replay_timestamp", 1),
     ] {

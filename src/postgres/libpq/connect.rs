@@ -316,7 +316,7 @@ impl Connector {
 
         let history = History {
             now: column(identity, "now")?,
-            created: column(identity, "created")?,
+            created: column::<i64>(identity, "created_secs")? * 1_000,
             started,
             wal_writer,
             recovery,

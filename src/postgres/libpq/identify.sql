@@ -11,12 +11,12 @@ SELECT current_setting('server_version_num')::int4 AS version,
        has_any_column_privilege('pg_catalog.pg_roles', 'SELECT') AS shows_roles,
        has_any_column_privilege('pg_catalog.pg_database', 'SELECT') AS shows_databases,
        to_regproc('pg_catalog.plpgsql_call_handler') IS NOT NULL AS knows_plpgsql,
-       -- Times are in milliseconds.
+       -- The upper half of the system identifier is the time of initdb.
+       system_identifier >> 32 AS created_secs,
+       -- The other times are in milliseconds.
        (1000 * extract(epoch FROM coalesce(
            nullif(current_setting('quorumlock.longest_ttl', true), ''), '30s')::interval))::int8 AS max_ttl,
        (1000 * extract(epoch FROM clock_timestamp()))::int8 AS now,
-       -- The upper half of the system identifier is the time of initdb.
-       1000 * (system_identifier >> 32) AS created,
        -- A backend crash also drops all locks. It restarts the checkpointer, but not the postmaster.
        (1000 * extract(epoch FROM greatest(pg_postmaster_start_time(), checkpointer)))::int8 AS started,
        checkpointer IS NOT NULL AS shows_processes,
