@@ -95,6 +95,27 @@ fn a_competing_call_is_not_reported_as_a_queue() {
     assert!(report.history.calls.iter().any(|call| call.error.is_some()));
 }
 
+/// Their replies come too late for any grant. If they set keys nevertheless, so many tasks would
+/// leave no moment in which the masters are free.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn distant_clients_do_not_starve_a_near_one() {
+    let distant = Client {
+        tasks: 8,
+        wait: 0,
+        ..client(Exclusive, 20, 1)
+    };
+    let mut clients = vec![client(Exclusive, 20, 500)];
+    let mut faults = vec![delay(Some(0), None, 30, 0)];
+
+    // Their delay starts when they have logged in.
+    for index in 1..=16 {
+        clients.push(distant.clone());
+        faults.push(delay(Some(index), None, 300, 300));
+    }
+    passes(&plan(clients, faults));
+}
+
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn tokens_grow_when_five_masters_become_three() {

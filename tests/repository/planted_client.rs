@@ -116,6 +116,14 @@ const PINNED: &[(&str, &str)] = &[
         "matches!(position, Position::Behind(_))",
         "a_competing_call_is_not_reported_as_a_queue",
     ),
+    (
+        "cx.links.is_lagging(self.requests.timeout, now)",
+        "distant_clients_do_not_starve_a_near_one",
+    ),
+    (
+        "all.len() == 1 || !repaired.iter().all(Answer::is_granted)",
+        "tokens_grow_when_five_masters_become_three",
+    ),
 ];
 
 /// The file that has `expression`, if it occurs exactly once.
