@@ -94,7 +94,8 @@ pub(crate) fn restore(
     cmd
 }
 
-/// Moves the permanent counters of `locks` into their floors.
+/// Moves the permanent counters of `locks` into their floors. If `PTTL` is forbidden, those that
+/// expire are moved too, which can only make an attempt in progress fail.
 pub(crate) fn move_into_floors(locks: &[Key]) -> Cmd {
     let storage = storage_of(locks.iter().map(|key| &**key), true);
     Script::Bound.eval(storage.chain([absent_key()]))

@@ -285,6 +285,18 @@ fn a_record_that_only_informs_doctor_fails_no_repair() {
 }
 
 #[test]
+fn the_migration_works_without_pttl() {
+    let fleet = in_use();
+    let [bound, _] = printed("counters.md", "Bounded storage");
+    add_counters(&fleet, 5_000);
+    tell(&fleet, "ACL SETUSER operator -pttl");
+
+    operator(&fleet.urls()).run(&bound).expect(0);
+    assert!(fleet.iter().all(|server| server.keys().len() < 4_200));
+    assert_nothing_is_forgotten(&fleet);
+}
+
+#[test]
 fn a_cache_at_its_limit_is_migrated() {
     let fleet = start(1);
     let [bound, _] = printed("counters.md", "Bounded storage");
