@@ -240,18 +240,39 @@ impl Repairs {
         // After a change of the master list, a token or a period may be on fewer masters than a
         // quorum, and no record shows that. Any quorum still includes one of them, so copy from the
         // first quorum.
-        let copy_to_all = async |source| {
-            if source < self.engine.quorum_config.quorum() {
-                self.copy_counters_to_all(source).await?;
-                self.share_periods(source).await?;
-            }
-            Ok(())
+        let sources = 0..self.engine.quorum_config.quorum();
+        let copy_to_all = async |source| match sources.contains(&source) {
+            true => self.copy_counters_to_all(source).await,
+            false => Ok(()),
         };
-        let copied = self.engine.on_each(all, copy_to_all).await;
-        match copied.iter().all(Answer::is_granted) {
-            true => self.share_floor().await,
-            false => copied,
+        let mut copied = self.engine.on_each(all, copy_to_all).await;
+        if !copied.iter().all(Answer::is_granted) {
+            return copied;
         }
+
+        if let Err((source, fault)) = self.share_periods(sources).await {
+            copied[source] = Answer::Failed(fault);
+            return copied;
+        }
+        self.share_floor().await
+    }
+
+    /// Whether the repair may go on, with a warning, after a step that this handle's locks do not
+    /// depend on has failed. It may if a master would refuse that step again, since the cure can be the
+    /// rolling restart that a failed repair would stop.
+    ///
+    /// Some refusals replace the connection. This waits for the new one, which the next steps need.
+    async fn tolerate(&self, fault: &Fault) -> bool {
+        use FaultKind::{BadCounter, Misconfigured, OutOfMemory, ReadOnly, Server, WrongType};
+        let is_lasting = matches!(
+            fault.kind(),
+            BadCounter | Misconfigured | OutOfMemory | ReadOnly | Server | WrongType
+        );
+        if is_lasting {
+            let limit = self.engine.core.settings.connect_timeout;
+            self.engine.settled(limit).await;
+        }
+        is_lasting
     }
 
     /// A Cluster keeps the counters of other prefixes in other slots.

@@ -14,15 +14,17 @@ use futures_util::future::join_all;
 const MAX_QUOTED: usize = 100;
 
 /// Why a repair has covered only this handle's prefix. Of two causes, the greater needs its remedy first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Skip {
     TooFewIntact,
+    /// Describes the copy that has failed.
+    Failed(String),
     Forbidden,
 }
 
 impl Repairs {
     pub(super) fn record_skip(&self, cause: Skip) {
-        self.skipped.set(self.skipped.get().max(Some(cause)));
+        self.skipped.set(self.skipped.take().max(Some(cause)));
     }
 
     /// Copies all counters to a master that is repaired for this handle's prefix, perhaps by a
@@ -47,6 +49,10 @@ impl Repairs {
                 // Another client has taken over, and may not finish.
                 Ok(false) => continue,
                 Ok(true) => {}
+                Err(fault) if self.tolerate(&fault).await => {
+                    let failure = format!("the copy to master {} failed: {fault}", target + 1);
+                    self.record_skip(Skip::Failed(failure));
+                }
                 Err(fault) => self.record_skip(match fault.kind() {
                     FaultKind::NoPermission => Skip::Forbidden,
                     FaultKind::Unrepaired => Skip::TooFewIntact,
@@ -71,11 +77,12 @@ impl Repairs {
         };
 
         let example = Text(&lock[..lock.len().min(MAX_QUOTED)]);
-        let (cause, remedy) = match cause {
+        let (cause, remedy) = match &cause {
             Skip::Forbidden => (
                 "this user may not access their records",
                 "grant the user ~quorumlock:* and repair again",
             ),
+            Skip::Failed(failure) => (failure.as_str(), "correct that and repair again"),
             Skip::TooFewIntact => (
                 "too few masters are intact for them",
                 "repair with an empty prefix, which makes the fencing tokens of all prefixes jump once",

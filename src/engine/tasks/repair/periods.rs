@@ -13,6 +13,7 @@ use crate::master::commands::period::{as_witness, recorded_since, witness_record
 use crate::master::commands::scan::{scan, scanned};
 use crate::master::{Fault, FaultKind, PERIOD_PATTERN, Reason, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
+use std::ops::Range;
 
 impl Repairs {
     /// Without the permissions this does nothing, and the jobs stay refused.
@@ -52,25 +53,25 @@ impl Repairs {
         })
     }
 
-    /// As [`copy_periods_to_all`](Self::copy_periods_to_all), but a master that refuses writes only
-    /// causes a warning. A rolling restart, which may be its cure, needs no such copy.
-    pub(super) async fn share_periods(&self, source: usize) -> Result<(), Fault> {
-        use FaultKind::{Misconfigured, OutOfMemory, ReadOnly, Server};
-        match self.copy_periods_to_all(source).await {
-            Err(fault)
-                if matches!(
-                    fault.kind(),
-                    Misconfigured | OutOfMemory | ReadOnly | Server
-                ) =>
-            {
-                self.engine.notice(format!(
-                    "warning: the records of periodic jobs were not copied to every master: {fault}. \
-                     Repair again before you change the list of masters"
-                ));
-                Ok(())
+    /// Copies the records of `sources` to all masters. An error has the source whose copy failed.
+    ///
+    /// A master's refusal only causes a warning, since a restart needs no such copy. It can end
+    /// the connection, and would so fail a simultaneous copy. The sources therefore take turns.
+    pub(super) async fn share_periods(&self, sources: Range<usize>) -> Result<(), (usize, Fault)> {
+        for source in sources {
+            match self.copy_periods_to_all(source).await {
+                Ok(()) => {}
+                Err(fault) if self.tolerate(&fault).await => {
+                    self.engine.notice(format!(
+                        "warning: the records of periodic jobs were not copied to every master: \
+                         {fault}. Repair again before you change the list of masters"
+                    ));
+                    break;
+                }
+                Err(fault) => return Err((source, fault)),
             }
-            result => result,
         }
+        Ok(())
     }
 
     /// Raises the records of all other masters to those of `source`, and makes none of them a witness.
@@ -164,7 +165,10 @@ impl Copier<'_> {
             let replies = self.read(keys.iter().map(get).collect()).await?;
             let mut records = Vec::new();
             for (key, reply) in keys.into_iter().zip(replies) {
-                let record = parse::into_result(Some(reply))?;
+                let record = parse::into_result(Some(reply)).map_err(|fault| {
+                    let (key, master) = (key.escape_ascii(), source + 1);
+                    fault.explained(&format!("while reading {key} on master {master}"))
+                })?;
                 let start = parse::text(&record).and_then(|text| text.parse().ok());
                 records.extend(start.map(|start| (key, start)));
             }

@@ -245,18 +245,34 @@ fn masters_that_other_data_has_filled_get_a_higher_limit() {
     }
 }
 
-/// A rolling restart may be about to raise its limit.
+/// A rolling restart may be about to correct its setting.
 #[test]
-fn a_full_master_that_has_missed_a_job_fails_no_repair() {
+fn a_master_that_refuses_writes_and_has_missed_a_job_fails_no_repair() {
+    for setting in ["maxmemory", "min-replicas-to-write"] {
+        let fleet = start(3);
+        let operator = operator(&fleet.urls());
+        operator.run("masters admit").expect(0);
+        tell(&fleet[2..], &format!("CONFIG SET {setting} 1"));
+        assert_eq!(teams(&fleet.urls())[0].job("daily"), Outcome::Ran);
+
+        let said = operator.run("masters repair");
+        let warnings = said.expect(0).err.matches("not copied to every master");
+        assert_eq!(warnings.count(), 1, "{said:?}");
+    }
+}
+
+#[test]
+fn a_jobs_record_of_another_type_fails_no_repair() {
     let fleet = start(3);
     let operator = operator(&fleet.urls());
     operator.run("masters admit").expect(0);
-    set_limit(&fleet[2..], |_| 1);
-    assert_eq!(teams(&fleet.urls())[0].job("daily"), Outcome::Ran);
+    let key = "quorumlock:done:locks:daily";
+    tell(&fleet[..1], &format!("LPUSH {key} 1"));
 
     let said = operator.run("masters repair");
-    let warning = "not copied to every master";
-    assert!(said.expect(0).err.contains(warning), "{said:?}");
+    for words in ["not copied to every master", key] {
+        assert!(said.expect(0).err.contains(words), "{said:?}");
+    }
 }
 
 #[test]

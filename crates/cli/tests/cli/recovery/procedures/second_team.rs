@@ -93,6 +93,34 @@ fn a_repair_that_skips_a_team_says_so_and_its_remedy_works() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_master_that_refuses_writes_for_another_team_fails_no_repair() {
+    for (setting, cause) in [
+        ("maxmemory", "out of memory"),
+        ("min-replicas-to-write", "NOREPLICAS"),
+    ] {
+        let fleet = start(3);
+        let operator = operator(&fleet.urls());
+        let [_, billing] = teams(&fleet.urls());
+        assert_eq!(billing.token("idle"), (1, false));
+        // If the third master lacked the counter, the final copy to all masters would fail.
+        tell(&fleet, "SET quorumlock:fence:billing:idle 1");
+        repair_under(RELEASED[1], &fleet, 2);
+
+        tell(&fleet, "ACL SETUSER operator ~quorumlock:*");
+        tell(&fleet[2..], &format!("CONFIG SET {setting} 1"));
+        let warning = repair(&operator);
+        for words in [SKIPPED, "master 3", cause] {
+            assert!(warning.contains(words), "{warning}");
+        }
+
+        tell(&fleet[2..], &format!("CONFIG SET {setting} 0"));
+        assert_eq!(repair(&operator), "");
+        assert!(findings(&operator, "fences").is_empty());
+    }
+}
+
+#[test]
 fn a_job_that_is_not_copied_to_an_added_master_is_reported() {
     let fleet = start(2);
     let [_, billing] = teams(&fleet.urls()[..1]);
