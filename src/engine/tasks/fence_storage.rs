@@ -111,7 +111,7 @@ impl Repairs {
     /// The bytes that are left below `maxmemory`; `None` if the master reports no limit.
     ///
     /// One that evicts stays just below its limit. Near that, it counts as full.
-    async fn room(&self, master: usize) -> Result<Option<u64>, Fault> {
+    pub(super) async fn room(&self, master: usize) -> Result<Option<u64>, Fault> {
         let reply = match self.engine.query(master, info("memory")).await {
             Err(fault) if fault.is_unsupported() => return Ok(None),
             result => result?,

@@ -13,7 +13,20 @@ use crate::master::commands::period::{as_witness, recorded_since, witness_record
 use crate::master::commands::scan::{scan, scanned};
 use crate::master::{Fault, FaultKind, PERIOD_PATTERN, Reason, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
+use futures_util::future::try_join_all;
+use redis::Value;
 use std::ops::Range;
+
+/// The bytes below `maxmemory` in which [`Room::KeepForLocks`] adds no record.
+const ROOM_FOR_LOCKS: u64 = 1 << 20;
+
+/// How much of a target's memory a copy may take.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Room {
+    /// For a copy whose failure fails the repair, so that the operator restarts no other master.
+    UseAll,
+    KeepForLocks,
+}
 
 impl Repairs {
     /// Without the permissions this does nothing, and the jobs stay refused.
@@ -59,7 +72,7 @@ impl Repairs {
     /// the connection, and would so fail a simultaneous copy. The sources therefore take turns.
     pub(super) async fn share_periods(&self, sources: Range<usize>) -> Result<(), (usize, Fault)> {
         for source in sources {
-            match self.copy_periods_to_all(source).await {
+            match self.copy_periods_to_all(source, Room::KeepForLocks).await {
                 Ok(()) => {}
                 Err(fault) if self.tolerate(&fault).await => {
                     self.engine.notice(format!(
@@ -75,8 +88,8 @@ impl Repairs {
     }
 
     /// Raises the records of all other masters to those of `source`, and makes none of them a witness.
-    pub(super) async fn copy_periods_to_all(&self, source: usize) -> Result<(), Fault> {
-        let copy = async |scope| self.copier_to_all(source, scope)?.copy_periods().await;
+    pub(super) async fn copy_periods_to_all(&self, source: usize, room: Room) -> Result<(), Fault> {
+        let copy = async |scope| self.copier_to_all(source, scope)?.copy_periods(room).await;
         match self.in_widest_allowed_scope(copy).await {
             Err(fault) if fault.kind() == FaultKind::NoPermission => self.report_refusal(&fault),
             result => return result.map(drop),
@@ -113,7 +126,7 @@ impl Repairs {
                     targets,
                     jump: None,
                 };
-                sources.push(copier.copy_periods().await?);
+                sources.push(copier.copy_periods(Room::UseAll).await?);
             } else if engine.links()[source].is_up() {
                 return Err(changed());
             }
@@ -142,7 +155,7 @@ impl Repairs {
 
 impl Copier<'_> {
     /// Returns since when the source was a witness before the copy.
-    async fn copy_periods(&self) -> Result<ServerTime, Fault> {
+    async fn copy_periods(&self, room: Room) -> Result<ServerTime, Fault> {
         let engine = &self.repairs.engine;
         let source = self.source;
         let get = |key: &Vec<u8>| ask(&[b"GET", key]);
@@ -173,6 +186,10 @@ impl Copier<'_> {
                 records.extend(start.map(|start| (key, start)));
             }
             if !records.is_empty() {
+                if room == Room::KeepForLocks {
+                    try_join_all(self.targets.iter().map(|to| self.check_room(to, &records)))
+                        .await?;
+                }
                 self.write(|_| raise_keys(&records)).await?;
             }
 
@@ -181,5 +198,26 @@ impl Copier<'_> {
                 return Ok(since);
             }
         }
+    }
+
+    /// Fails if `target` is nearly full, and lacks any of `records`.
+    async fn check_room(&self, target: usize, records: &[(Vec<u8>, u64)]) -> Result<(), Fault> {
+        let room = self.repairs.room(target).await?;
+        if room.is_none_or(|room| room >= ROOM_FOR_LOCKS) {
+            return Ok(());
+        }
+
+        let reads = records.iter().map(|(key, _)| ask(&[b"GET", key])).collect();
+        let stored = self.repairs.engine.query_many(target, reads).await?;
+        if !stored.contains(&Value::Nil) {
+            return Ok(());
+        }
+
+        let detail = format!(
+            "raise the maxmemory of master {}, since less than {} kB are left",
+            target + 1,
+            ROOM_FOR_LOCKS >> 10
+        );
+        Err(Fault::with_detail(FaultKind::OutOfMemory, detail))
     }
 }

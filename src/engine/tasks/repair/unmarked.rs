@@ -6,6 +6,7 @@
 //! Invariant: this only raises values. It writes no marker and no record of a repair, so a client
 //! with restart detection judges the masters as it would have before.
 
+use super::periods::Room;
 use super::{Repairs, changed};
 use crate::answer::Answer;
 use crate::master::commands::parse;
@@ -40,7 +41,7 @@ impl Repairs {
                 return Ok(());
             }
             self.copy_counters_to_all(source).await?;
-            self.copy_periods_to_all(source).await?;
+            self.copy_periods_to_all(source, Room::UseAll).await?;
 
             // A scan's cursor means nothing to another process, which would skip keys.
             match run_id(source) == run_ids[source] {

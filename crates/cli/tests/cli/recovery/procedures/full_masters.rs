@@ -262,6 +262,39 @@ fn a_master_that_refuses_writes_and_has_missed_a_job_fails_no_repair() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn sharing_the_records_of_jobs_fills_no_master() {
+    for policy in ["noeviction", "volatile-lru"] {
+        let fleet = start(3);
+        let operator = operator(&fleet.urls());
+        operator.run("masters admit").expect(0);
+        tell(&fleet, &format!("CONFIG SET maxmemory-policy {policy}"));
+        add_keys(&fleet[..2], "quorumlock:done:locks:report:", 50_000);
+
+        let limit = used_memory(&fleet[2]) + 2_000_000;
+        set_limit(&fleet[2..], |_| limit);
+        let said = operator.run("masters repair");
+        let room = limit.saturating_sub(used_memory(&fleet[2]));
+        assert!(room > 300_000, "{room} bytes are left");
+        for words in ["not copied to every master", "maxmemory of master 3"] {
+            assert!(said.expect(0).err.contains(words), "{said:?}");
+        }
+
+        set_limit(&fleet[2..], |used| used + 20_000_000);
+        let said = operator.run("masters repair");
+        assert!(!said.expect(0).err.contains("not copied"), "{said:?}");
+        let mut records = fleet[2].keys();
+        records.retain(|key| key.starts_with(b"quorumlock:done:"));
+        assert_eq!(records.len(), 50_000);
+
+        // A master that has all records needs no room for them.
+        set_limit(&fleet[2..], |used| used + 900_000);
+        let said = operator.run("masters repair");
+        assert!(!said.expect(0).err.contains("not copied"), "{said:?}");
+    }
+}
+
+#[test]
 fn a_jobs_record_of_another_type_fails_no_repair() {
     let fleet = start(3);
     let operator = operator(&fleet.urls());
