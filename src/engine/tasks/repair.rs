@@ -306,7 +306,7 @@ impl Repairs {
     ) -> Result<T, Fault> {
         match work(self.widest_scope()).await {
             Err(fault) if fault.kind() == FaultKind::NoPermission => {
-                self.record_skip(Skip::Forbidden);
+                self.record_skip(Skip::after(&fault));
                 work(Scope::OwnPrefix).await
             }
             result => result,

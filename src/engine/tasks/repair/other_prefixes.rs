@@ -7,7 +7,9 @@ use super::transfer::{Method, Transfer};
 use super::{Repairs, Scope};
 use crate::answer::Answer;
 use crate::master::commands::scan::{scan, scanned};
-use crate::master::{FENCING_PATTERN, Fault, FaultKind, PERIOD_PATTERN, Text, repaired_lock_of};
+use crate::master::{
+    FENCING_PATTERN, Fault, FaultKind, PERIOD_PATTERN, Reason, Text, repaired_lock_of,
+};
 use futures_util::future::join_all;
 
 /// How much of another service's lock key a warning quotes.
@@ -20,6 +22,16 @@ pub(super) enum Skip {
     /// Describes the copy that has failed.
     Failed(String),
     Forbidden,
+}
+
+impl Skip {
+    /// For an ACL's `refusal`. Granting more keys is no remedy if it has forbidden a command.
+    pub(super) fn after(refusal: &Fault) -> Self {
+        match Reason::of(refusal) {
+            Some(Reason::ForbiddenKey) => Self::Forbidden,
+            _ => Self::Failed(format!("a master refused their copy: {refusal}")),
+        }
+    }
 }
 
 impl Repairs {
@@ -54,7 +66,7 @@ impl Repairs {
                     self.record_skip(Skip::Failed(failure));
                 }
                 Err(fault) => self.record_skip(match fault.kind() {
-                    FaultKind::NoPermission => Skip::Forbidden,
+                    FaultKind::NoPermission => Skip::after(&fault),
                     FaultKind::Unrepaired => Skip::TooFewIntact,
                     _ => return Err(fault),
                 }),

@@ -48,7 +48,7 @@ impl Repairs {
         }
 
         match refusal {
-            Some(_) if is_permitted => self.record_skip(Skip::Forbidden),
+            Some(refusal) if is_permitted => self.record_skip(Skip::after(&refusal)),
             Some(refusal) => self.report_refusal(&refusal),
             None => {}
         }
@@ -100,7 +100,10 @@ impl Repairs {
     fn report_refusal(&self, refusal: &Fault) {
         let needed = match Reason::of(refusal) {
             Some(Reason::ForbiddenScan) => "+scan",
-            _ => "~quorumlock:done:* and ~quorumlock:periods, or the prefix of those jobs",
+            Some(Reason::ForbiddenKey) => {
+                "~quorumlock:done:* and ~quorumlock:periods, or the prefix of those jobs"
+            }
+            _ => &format!("a command that a master refused: {refusal}"),
         };
         self.engine.notice(format!(
             "the records of periodic jobs were not repaired; that needs {needed}"

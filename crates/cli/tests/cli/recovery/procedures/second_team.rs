@@ -121,6 +121,22 @@ fn a_master_that_refuses_writes_for_another_team_fails_no_repair() {
 }
 
 #[test]
+fn a_forbidden_command_is_not_taken_for_a_forbidden_prefix() {
+    let fleet = start(3);
+    let operator = operator(&fleet.urls());
+    let [_, billing] = teams(&fleet.urls());
+    assert_eq!(billing.token("idle"), (1, false));
+
+    tell(&fleet, "ACL SETUSER operator -pttl");
+    let warning = repair(&operator);
+    assert!(warning.contains(SKIPPED), "{warning}");
+    assert!(warning.contains("'pttl'"), "{warning}");
+
+    tell(&fleet, "ACL SETUSER operator +pttl");
+    assert_eq!(repair(&operator), "");
+}
+
+#[test]
 fn a_job_that_is_not_copied_to_an_added_master_is_reported() {
     let fleet = start(2);
     let [_, billing] = teams(&fleet.urls()[..1]);
