@@ -87,7 +87,11 @@ impl Repairs {
         self.check_floors(master)?;
         self.scan_fences(master, 0, &[]).await?;
 
-        let Some(room) = self.room(master).await?.filter(|it| *it < ROOM_FOR_FLOORS) else {
+        let room = match self.room(master).await {
+            Err(fault) if fault.is_unsupported() => None,
+            result => result?,
+        };
+        let Some(room) = room.filter(|room| *room < ROOM_FOR_FLOORS) else {
             return Ok(FirstStep::CreateFloors);
         };
 
@@ -112,11 +116,7 @@ impl Repairs {
     ///
     /// One that evicts stays just below its limit. Near that, it counts as full.
     pub(super) async fn room(&self, master: usize) -> Result<Option<u64>, Fault> {
-        let reply = match self.engine.query(master, info("memory")).await {
-            Err(fault) if fault.is_unsupported() => return Ok(None),
-            result => result?,
-        };
-
+        let reply = self.engine.query(master, info("memory")).await?;
         let memory = parse::text(&reply).unwrap_or_default();
         let limit = number(memory, "maxmemory").filter(|limit| *limit > 0);
         let used = number(memory, "used_memory");

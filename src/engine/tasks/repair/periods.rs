@@ -203,17 +203,22 @@ impl Copier<'_> {
         }
     }
 
-    /// Fails if `target` is nearly full, and lacks any of `records`.
+    /// Fails if `target` lacks any of `records`, and is nearly full or refuses to say whether it is.
     async fn check_room(&self, target: usize, records: &[(Vec<u8>, u64)]) -> Result<(), Fault> {
-        let room = self.repairs.room(target).await?;
-        if room.is_none_or(|room| room >= ROOM_FOR_LOCKS) {
-            return Ok(());
-        }
+        let refusal = match self.repairs.room(target).await {
+            Ok(room) if room.is_none_or(|room| room >= ROOM_FOR_LOCKS) => return Ok(()),
+            Ok(_) => None,
+            Err(fault) if fault.is_unsupported() => Some(fault),
+            Err(fault) => return Err(fault),
+        };
 
         let reads = records.iter().map(|(key, _)| ask(&[b"GET", key])).collect();
         let stored = self.repairs.engine.query_many(target, reads).await?;
         if !stored.contains(&Value::Nil) {
             return Ok(());
+        }
+        if let Some(refusal) = refusal {
+            return Err(refusal);
         }
 
         let detail = format!(

@@ -294,6 +294,31 @@ fn sharing_the_records_of_jobs_fills_no_master() {
     }
 }
 
+/// A master that evicts could otherwise delete a held lock to make room.
+#[test]
+fn the_records_of_jobs_are_not_shared_with_a_master_whose_room_is_unknown() {
+    let fleet = start(3);
+    let operator = operator(&fleet.urls());
+    operator.run("masters admit").expect(0);
+    add_keys(&fleet[..2], "quorumlock:done:locks:report:", 10);
+    let keys_before = fleet[2].keys();
+
+    let without_memory = "ACL SETUSER operator -info +info|server +info|replication";
+    tell(&fleet, without_memory);
+    let said = operator.run("masters repair");
+    assert!(said.expect(0).err.contains("'info"), "{said:?}");
+    assert_eq!(fleet[2].keys(), keys_before);
+
+    tell(&fleet, "ACL SETUSER operator +info");
+    operator.run("masters repair").expect(0);
+    assert_eq!(fleet[2].keys().len(), keys_before.len() + 10);
+
+    // A master that has all records needs no room for them.
+    tell(&fleet, without_memory);
+    let said = operator.run("masters repair");
+    assert!(!said.expect(0).err.contains("'info"), "{said:?}");
+}
+
 #[test]
 fn a_jobs_record_of_another_type_fails_no_repair() {
     let fleet = start(3);
