@@ -187,6 +187,33 @@ fn a_repair_fails_if_a_step_fails() {
 }
 
 #[test]
+fn a_jobs_record_is_shared_with_a_master_only_once_it_shows_room() {
+    const RECORD: &str = "quorumlock:done:job";
+    const NEARLY_FULL: &str = "$40\r\nused_memory:9500000\r\nmaxmemory:9900000\r\n\r\n";
+    const HALF_FULL: &str = "$40\r\nused_memory:5000000\r\nmaxmemory:9900000\r\n\r\n";
+
+    for (memory, warning) in [
+        (NEARLY_FULL, "raise the maxmemory of master 3"),
+        (FORBIDDEN, "warning: the records of periodic jobs"),
+    ] {
+        passes_with(&masters(3), async |world| {
+            let redlock = connect(world, builder(world)).await;
+            set(world.server_of(0), RECORD, 7);
+
+            answer(world, 2, &[("INFO memory", memory)]);
+            redlock.repair_masters().await.unwrap();
+            assert!(has_warned(&redlock, warning));
+            assert_eq!(get(world.server_of(2), RECORD), None);
+            assert_eq!(next_token(&redlock, "a").await, (1, false));
+
+            answer(world, 2, &[("INFO memory", HALF_FULL)]);
+            redlock.repair_masters().await.unwrap();
+            assert_eq!(get(world.server_of(2), RECORD).as_deref(), Some("7"));
+        });
+    }
+}
+
+#[test]
 fn a_repair_is_not_refused_for_a_scan_that_it_does_not_need() {
     passes_with(&masters(1), async |world| {
         let redlock = connect(world, builder(world)).await;

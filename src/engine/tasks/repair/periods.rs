@@ -106,7 +106,7 @@ impl Repairs {
             _ => &format!("a command that a master refused: {refusal}"),
         };
         self.engine.notice(format!(
-            "the records of periodic jobs were not repaired; that needs {needed}"
+            "warning: the records of periodic jobs were not repaired; that needs {needed}"
         ));
     }
 

@@ -131,6 +131,7 @@ fn a_forbidden_command_is_not_taken_for_a_forbidden_prefix() {
     let warning = repair(&operator);
     assert!(warning.contains(SKIPPED), "{warning}");
     assert!(warning.contains("'pttl'"), "{warning}");
+    assert!(!warning.contains("~quorumlock:"), "{warning}");
 
     tell(&fleet, "ACL SETUSER operator +pttl");
     assert_eq!(repair(&operator), "");
