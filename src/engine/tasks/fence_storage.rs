@@ -35,6 +35,18 @@ enum FirstStep {
     FreeMemory,
 }
 
+/// The bytes that are left below `maxmemory`; `None` if this section of `INFO` reports no limit.
+///
+/// A master that evicts stays just below its limit. Near that, it counts as full.
+pub(super) fn room_in(memory: &str) -> Option<u64> {
+    let limit = number(memory, "maxmemory").filter(|limit| *limit > 0)?;
+    let left = limit.saturating_sub(number(memory, "used_memory")?);
+    match evicts(memory) && left < ROOM_FOR_FLOORS {
+        true => Some(0),
+        false => Some(left),
+    }
+}
+
 impl Repairs {
     /// Reads one page of the counters and notes under `prefix`.
     pub(super) async fn scan_fences(
@@ -87,9 +99,9 @@ impl Repairs {
         self.check_floors(master)?;
         self.scan_fences(master, 0, &[]).await?;
 
-        let room = match self.room(master).await {
+        let room = match self.engine.query(master, info("memory")).await {
             Err(fault) if fault.is_unsupported() => None,
-            result => result?,
+            result => parse::text(&result?).and_then(room_in),
         };
         let Some(room) = room.filter(|room| *room < ROOM_FOR_FLOORS) else {
             return Ok(FirstStep::CreateFloors);
@@ -110,26 +122,6 @@ impl Repairs {
             room >> 10
         );
         Err(Fault::with_detail(FaultKind::OutOfMemory, detail))
-    }
-
-    /// The bytes that are left below `maxmemory`; `None` if the master reports no limit.
-    ///
-    /// One that evicts stays just below its limit. Near that, it counts as full.
-    pub(super) async fn room(&self, master: usize) -> Result<Option<u64>, Fault> {
-        let reply = self.engine.query(master, info("memory")).await?;
-        let memory = parse::text(&reply).unwrap_or_default();
-        let limit = number(memory, "maxmemory").filter(|limit| *limit > 0);
-        let used = number(memory, "used_memory");
-        let left = limit
-            .zip(used)
-            .map(|(limit, used)| limit.saturating_sub(used));
-
-        Ok(
-            left.map(|left| match evicts(memory) && left < ROOM_FOR_FLOORS {
-                true => 0,
-                false => left,
-            }),
-        )
     }
 
     /// Whether `master` has at least `wanted` counters under this handle's prefix.

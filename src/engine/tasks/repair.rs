@@ -13,6 +13,7 @@ mod copy;
 mod jump;
 mod other_prefixes;
 mod periods;
+mod room;
 mod transfer;
 mod unmarked;
 

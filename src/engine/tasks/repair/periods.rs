@@ -6,6 +6,7 @@
 use super::super::period::witness_keys;
 use super::copy::Copier;
 use super::other_prefixes::Skip;
+use super::room::Room;
 use super::{Repairs, Scope, changed};
 use crate::master::commands::counters::raise_keys;
 use crate::master::commands::parse;
@@ -14,19 +15,7 @@ use crate::master::commands::scan::{scan, scanned};
 use crate::master::{Fault, FaultKind, PERIOD_PATTERN, Reason, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
 use futures_util::future::try_join_all;
-use redis::Value;
 use std::ops::Range;
-
-/// The bytes below `maxmemory` in which [`Room::KeepForLocks`] adds no record.
-const ROOM_FOR_LOCKS: u64 = 1 << 20;
-
-/// How much of a target's memory a copy may take.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Room {
-    /// For a copy whose failure fails the repair, so that the operator restarts no other master.
-    UseAll,
-    KeepForLocks,
-}
 
 impl Repairs {
     /// Without the permissions this does nothing, and the jobs stay refused.
@@ -190,8 +179,8 @@ impl Copier<'_> {
             }
             if !records.is_empty() {
                 if room == Room::KeepForLocks {
-                    try_join_all(self.targets.iter().map(|to| self.check_room(to, &records)))
-                        .await?;
+                    let check = |target| self.repairs.check_room(target, &records);
+                    try_join_all(self.targets.iter().map(check)).await?;
                 }
                 self.write(|_| raise_keys(&records)).await?;
             }
@@ -201,31 +190,5 @@ impl Copier<'_> {
                 return Ok(since);
             }
         }
-    }
-
-    /// Fails if `target` lacks any of `records`, and is nearly full or refuses to say whether it is.
-    async fn check_room(&self, target: usize, records: &[(Vec<u8>, u64)]) -> Result<(), Fault> {
-        let refusal = match self.repairs.room(target).await {
-            Ok(room) if room.is_none_or(|room| room >= ROOM_FOR_LOCKS) => return Ok(()),
-            Ok(_) => None,
-            Err(fault) if fault.is_unsupported() => Some(fault),
-            Err(fault) => return Err(fault),
-        };
-
-        let reads = records.iter().map(|(key, _)| ask(&[b"GET", key])).collect();
-        let stored = self.repairs.engine.query_many(target, reads).await?;
-        if !stored.contains(&Value::Nil) {
-            return Ok(());
-        }
-        if let Some(refusal) = refusal {
-            return Err(refusal);
-        }
-
-        let detail = format!(
-            "raise the maxmemory of master {}, since less than {} kB are left",
-            target + 1,
-            ROOM_FOR_LOCKS >> 10
-        );
-        Err(Fault::with_detail(FaultKind::OutOfMemory, detail))
     }
 }

@@ -6,7 +6,7 @@
 //! Invariant: this only raises values. It writes no marker and no record of a repair, so a client
 //! with restart detection judges the masters as it would have before.
 
-use super::periods::Room;
+use super::room::Room;
 use super::{Repairs, changed};
 use crate::answer::Answer;
 use crate::master::commands::parse;

@@ -6,6 +6,7 @@ mod forced_release;
 mod full_masters;
 mod list;
 mod second_team;
+mod shared_records;
 mod workload;
 
 use std::fs;
