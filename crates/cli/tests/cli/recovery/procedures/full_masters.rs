@@ -20,12 +20,20 @@ pub(super) fn used_memory(server: &Server) -> u64 {
     info(server, "used_memory").unwrap().parse().unwrap()
 }
 
+/// Writes the keys `prefix` 1 to `count` in batches, since one long script can outlast the
+/// timeout of a command on a busy machine.
 pub(super) fn add_keys(fleet: &[Server], prefix: &str, count: usize) {
-    let script = "for i=1,ARGV[2] do redis.call('SET',ARGV[1]..i,ARGV[3]) end";
-    let (count, value) = (count.to_string(), LAST_TOKEN.to_string());
-    for server in fleet {
-        let command = ["EVAL", script, "0", prefix, &count, &value];
-        server.command(&command).unwrap();
+    const BATCH: usize = 5_000;
+    let script = "for i=ARGV[2],ARGV[3] do redis.call('SET',ARGV[1]..i,ARGV[4]) end";
+    let value = LAST_TOKEN.to_string();
+
+    for first in (1..=count).step_by(BATCH) {
+        let last = count.min(first + BATCH - 1);
+        let (first, last) = (first.to_string(), last.to_string());
+        let command = ["EVAL", script, "0", prefix, &first, &last, &value];
+        for server in fleet {
+            server.command(&command).unwrap();
+        }
     }
 }
 

@@ -112,5 +112,6 @@ fn sharing_the_records_of_jobs_leaves_redis_6_room_to_double_its_table_of_keys()
     set_limit(&fleet[2..], |used| used + 8_000_000);
     let said = shell.run("masters repair");
     assert_eq!(said.expect(0).err, "");
-    assert!(fleet[2].keys().len() > 263_000);
+    let key_count = fleet[2].command(&["DBSIZE"]).unwrap().as_int().unwrap();
+    assert!(key_count > 263_000, "{key_count}");
 }
