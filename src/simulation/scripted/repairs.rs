@@ -191,16 +191,23 @@ fn a_jobs_record_is_shared_with_a_master_only_once_it_shows_room() {
     const RECORD: &str = "quorumlock:done:job";
     const NEARLY_FULL: &str = "$40\r\nused_memory:9500000\r\nmaxmemory:9900000\r\n\r\n";
     const HALF_FULL: &str = "$40\r\nused_memory:5000000\r\nmaxmemory:9900000\r\n\r\n";
+    const FEW_KEYS: &str = "$24\r\ndb0:keys=100,expires=0\r\n\r\n";
+    const MANY_KEYS: &str = "$27\r\ndb0:keys=262000,expires=0\r\n\r\n";
+    const NO_ROOM: &str = "raise the maxmemory of master 3";
+    const UNKNOWN: &str = "warning: the records of periodic jobs";
 
-    for (memory, warning) in [
-        (NEARLY_FULL, "raise the maxmemory of master 3"),
-        (FORBIDDEN, "warning: the records of periodic jobs"),
+    for (memory, keyspace, warning) in [
+        (NEARLY_FULL, FEW_KEYS, NO_ROOM),
+        (HALF_FULL, MANY_KEYS, NO_ROOM),
+        (FORBIDDEN, FEW_KEYS, UNKNOWN),
+        (HALF_FULL, FORBIDDEN, UNKNOWN),
     ] {
         passes_with(&masters(3), async |world| {
             let redlock = connect(world, builder(world)).await;
             set(world.server_of(0), RECORD, 7);
 
-            answer(world, 2, &[("INFO memory", memory)]);
+            let sections = [("INFO memory", memory), ("INFO keyspace", keyspace)];
+            answer(world, 2, &sections);
             redlock.repair_masters().await.unwrap();
             assert!(has_warned(&redlock, warning));
             assert_eq!(get(world.server_of(2), RECORD), None);

@@ -5,15 +5,16 @@
 use super::super::fence_storage::room_in;
 use super::Repairs;
 use crate::master::commands::parse;
-use crate::master::restart::marker::{info, redis_version};
+use crate::master::restart::marker::info;
 use crate::master::{Fault, FaultKind, ask};
-use futures_util::future::try_join;
 use redis::Value;
 
 /// The bytes below `maxmemory` that are left to locks.
 const ROOM_FOR_LOCKS: u64 = 1 << 20;
-/// The keys that locks may add after a copy, without making a table grow beyond the limit.
-const KEYS_FOR_LOCKS: u64 = 1_000;
+/// The most bytes per key that a server allocates at once when its table of keys doubles.
+///
+/// Redis takes two slots of 8 bytes, and Valkey two buckets of 64 bytes for every seven keys.
+const TABLE_GROWTH_PER_KEY: u64 = 20;
 
 /// How much of a target's memory a copy may take.
 #[derive(Clone, Copy, PartialEq)]
@@ -54,32 +55,28 @@ impl Repairs {
             Ok::<_, Fault>(parse::text(&reply).unwrap_or_default().to_owned())
         };
 
-        let (server, memory) = try_join(section("server"), section("memory")).await?;
-        let Some(room) = room_in(&memory) else {
+        let Some(room) = room_in(&section("memory").await?) else {
             return Ok(None);
         };
 
-        // Before 6.2, Redis doubles a table of keys even if that exceeds `maxmemory`.
-        let mut needed = ROOM_FOR_LOCKS;
-        if redis_version(&server).is_some_and(|version| version < (6, 2)) {
-            let keyspace = section("keyspace").await?;
-            needed = needed.saturating_add(table_growth(&keyspace, added + KEYS_FOR_LOCKS));
-        }
+        let needed = needed_room(&section("keyspace").await?, added);
         Ok((room < needed).then_some(needed))
     }
 }
 
-/// The most bytes that a larger table takes if any database in this section gets `added` keys.
+/// The bytes that a master with this `keyspace` section needs before it gets `added` keys.
 ///
-/// A table is full at a power of two. Its successor has twice the slots, of 8 bytes each.
-fn table_growth(keyspace: &str, added: u64) -> u64 {
-    let growth = |line: &str| {
+/// When a table doubles depends on the server, its version and its history. So there must always
+/// be room for the table of the largest database to do so.
+fn needed_room(keyspace: &str, added: u64) -> u64 {
+    let count = |line: &str| {
         let (_, counts) = line.split_once(":keys=")?;
-        let keys: u64 = counts.split(',').next()?.parse().ok()?;
-        let slots = keys.saturating_add(added).checked_next_power_of_two()?;
-        (slots / 2 >= keys).then(|| slots.saturating_mul(8))
+        counts.split(',').next()?.parse::<u64>().ok()
     };
-    keyspace.lines().filter_map(growth).max().unwrap_or(0)
+    let keys = keyspace.lines().filter_map(count).max().unwrap_or(0);
+
+    let growth = TABLE_GROWTH_PER_KEY.saturating_mul(keys.saturating_add(added));
+    ROOM_FOR_LOCKS.saturating_add(growth)
 }
 
 fn nearly_full(master: usize, needed: u64) -> Fault {
@@ -96,11 +93,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_grows_only_when_its_keys_pass_a_power_of_two() {
-        let keyspace = "# Keyspace\r\ndb0:keys=3000,expires=0\r\ndb2:keys=262000,expires=7\r\n";
+    fn the_room_covers_the_doubled_table_of_the_largest_database() {
+        let spare = |keyspace, added| needed_room(keyspace, added) - ROOM_FOR_LOCKS;
+        let table = 4 << 20;
 
-        assert_eq!(table_growth(keyspace, 144), 0);
-        assert_eq!(table_growth(keyspace, 145), 4 << 20);
-        assert_eq!(table_growth("db0:keys=262145,expires=0\r\n", 1_000), 0);
+        // Redis and Valkey allocate that table once they have these numbers of keys.
+        let redis = "# Keyspace\r\ndb0:keys=3000,expires=0\r\ndb2:keys=262000,expires=7\r\n";
+        assert!(spare(redis, 144) >= table);
+        assert!(spare("db0:keys=229000,expires=0\r\n", 376) >= table);
+
+        assert_eq!(spare("# Keyspace\r\n", 0), 0);
     }
 }

@@ -94,24 +94,64 @@ fn a_jobs_record_of_another_type_fails_no_repair() {
     }
 }
 
-#[test]
-#[ignore = "slow; needs redis-6"]
-fn sharing_the_records_of_jobs_leaves_redis_6_room_to_double_its_table_of_keys() {
-    let fleet = Fleet::with(3, |_| Server::builder().flavour(Flavour::redis_6())).unwrap();
+/// Repairs a master that has `keys` keys and `room` bytes left, and lacks a thousand records.
+///
+/// Each caller's `keys` is just below the number at which its server allocates a table of 4 MiB.
+fn assert_room_is_left_for_a_larger_table(flavour: &Flavour, keys: usize, room: u64) {
+    let fleet = Fleet::with(3, |_| Server::builder().flavour(flavour.clone())).unwrap();
     let shell = Shell::new(fleet.urls());
     shell.run("masters admit").expect(0);
     add_keys(&fleet[..2], "quorumlock:done:report:", 1_000);
-    // The table doubles at 262,144 keys, which takes 4 MB.
-    add_keys(&fleet[2..], "other:", 262_000);
+    add_keys(&fleet[2..], "other:", keys);
+    let key_count = || fleet[2].command(&["DBSIZE"]).unwrap().as_int().unwrap();
+    let keys_before = key_count();
 
-    set_limit(&fleet[2..], |used| used + 1_500_000);
+    let limit = used_memory(&fleet[2]) + room;
+    set_limit(&fleet[2..], |_| limit);
     let said = shell.run("masters repair");
-    fleet[2].command(&["SET", "probe", "1"]).unwrap();
+    let left = limit.saturating_sub(used_memory(&fleet[2]));
+    assert!(left > 1_000_000, "{left} bytes are left");
     assert!(said.expect(0).err.contains("of master 3"), "{said:?}");
 
-    set_limit(&fleet[2..], |used| used + 8_000_000);
+    // The table doubles during this copy, and the same room must remain afterwards.
+    set_limit(&fleet[2..], |used| used + 12_000_000);
     let said = shell.run("masters repair");
     assert_eq!(said.expect(0).err, "");
-    let key_count = fleet[2].command(&["DBSIZE"]).unwrap().as_int().unwrap();
-    assert!(key_count > 263_000, "{key_count}");
+    assert_eq!(key_count(), keys_before + 1_000);
+}
+
+/// Redis 6.0 allocates the table even if it does not fit.
+#[test]
+#[ignore = "slow; needs redis-6"]
+fn sharing_the_records_of_jobs_leaves_redis_6_room_to_double_its_table_of_keys() {
+    assert_room_is_left_for_a_larger_table(&Flavour::redis_6(), 262_000, 1_500_000);
+}
+
+/// Later versions allocate it if it just fits, which leaves nothing for locks.
+#[test]
+#[ignore = "slow; needs redis-8"]
+fn sharing_the_records_of_jobs_leaves_redis_8_room_to_double_its_table_of_keys() {
+    assert_room_is_left_for_a_larger_table(&Flavour::Redis8, 262_000, 4_900_000);
+}
+
+/// Valkey's table is full at seven times a power of two.
+#[test]
+#[ignore = "slow; needs valkey-9"]
+fn sharing_the_records_of_jobs_leaves_valkey_9_room_to_double_its_table_of_keys() {
+    assert_room_is_left_for_a_larger_table(&Flavour::Valkey9, 229_200, 4_900_000);
+}
+
+/// Large values fill a master, but not its table of keys.
+#[test]
+fn the_records_of_jobs_are_shared_with_a_nearly_full_master_that_has_few_keys() {
+    let fleet = start(3);
+    let operator = operator(&fleet.urls());
+    operator.run("masters admit").expect(0);
+    add_keys(&fleet[..2], "quorumlock:done:locks:report:", 10);
+    tell(&fleet[2..], "SETRANGE large 30000000 x");
+
+    set_limit(&fleet[2..], |used| used + 2_000_000);
+    let said = operator.run("masters repair");
+    assert_eq!(said.expect(0).err, "");
+    assert!(fleet[2].exists("quorumlock:done:locks:report:10"));
 }
