@@ -221,6 +221,25 @@ fn a_jobs_record_is_shared_with_a_master_only_once_it_shows_room() {
 }
 
 #[test]
+fn a_master_without_room_causes_a_warning_only_if_its_record_is_behind() {
+    const RECORD: &str = "quorumlock:done:job";
+    const FULL: &str = "$40\r\nused_memory:9900000\r\nmaxmemory:9900000\r\n\r\n";
+
+    for (stored, is_behind) in [(6, true), (7, false), (8, false)] {
+        passes_with(&masters(3), async |world| {
+            let redlock = connect(world, builder(world)).await;
+            set(world.server_of(0), RECORD, 7);
+            set(world.server_of(2), RECORD, stored);
+
+            answer(world, 2, &[("INFO memory", FULL)]);
+            redlock.repair_masters().await.unwrap();
+            assert_eq!(has_warned(&redlock, "maxmemory of master 3"), is_behind);
+            assert_eq!(get(world.server_of(2), RECORD), Some(stored.to_string()));
+        });
+    }
+}
+
+#[test]
 fn a_repair_is_not_refused_for_a_scan_that_it_does_not_need() {
     passes_with(&masters(1), async |world| {
         let redlock = connect(world, builder(world)).await;

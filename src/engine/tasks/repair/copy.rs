@@ -133,7 +133,15 @@ impl Copier<'_> {
         Ok(replies?.into_sequence().unwrap_or_default())
     }
 
-    pub(super) async fn write(&self, cmd: impl Fn(usize) -> Cmd) -> Result<(), Fault> {
+    async fn write(&self, cmd: impl Fn(usize) -> Cmd) -> Result<(), Fault> {
+        self.write_to(self.targets, cmd).await
+    }
+
+    pub(super) async fn write_to(
+        &self,
+        targets: Members,
+        cmd: impl Fn(usize) -> Cmd,
+    ) -> Result<(), Fault> {
         let write = async |target: usize| {
             let written = self.repairs.engine.query(target, cmd(target)).await;
             written.map_err(|fault| match self.targets.len() {
@@ -141,6 +149,6 @@ impl Copier<'_> {
                 _ => fault.explained(&format!("while copying to master {}", target + 1)),
             })
         };
-        try_join_all(self.targets.iter().map(write)).await.map(drop)
+        try_join_all(targets.iter().map(write)).await.map(drop)
     }
 }

@@ -14,7 +14,6 @@ use crate::master::commands::period::{as_witness, recorded_since, witness_record
 use crate::master::commands::scan::{scan, scanned};
 use crate::master::{Fault, FaultKind, PERIOD_PATTERN, Reason, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
-use futures_util::future::try_join_all;
 use std::ops::Range;
 
 impl Repairs {
@@ -178,11 +177,11 @@ impl Copier<'_> {
                 records.extend(start.map(|start| (key, start)));
             }
             if !records.is_empty() {
+                let mut targets = self.targets;
                 if room == Room::KeepForLocks {
-                    let check = |target| self.repairs.check_room(target, &records);
-                    try_join_all(self.targets.iter().map(check)).await?;
+                    targets = self.repairs.targets_with_room(targets, &records).await?;
                 }
-                self.write(|_| raise_keys(&records)).await?;
+                self.write_to(targets, |_| raise_keys(&records)).await?;
             }
 
             cursor = next;

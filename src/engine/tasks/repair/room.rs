@@ -1,20 +1,25 @@
 //! Keeps an optional copy from taking the memory that a master needs for locks.
 //!
-//! A full master refuses locks or, if it evicts, deletes held ones.
+//! A full master refuses locks or, if it evicts, deletes held ones. So a master gets no write at
+//! all unless it has room for the worst case.
 
 use super::super::fence_storage::room_in;
 use super::Repairs;
 use crate::master::commands::parse;
 use crate::master::restart::marker::info;
 use crate::master::{Fault, FaultKind, ask};
+use crate::quorum::Members;
+use futures_util::future::try_join_all;
 use redis::Value;
 
 /// The bytes below `maxmemory` that are left to locks.
 const ROOM_FOR_LOCKS: u64 = 1 << 20;
-/// The most bytes per key that a server allocates at once when its table of keys doubles.
+/// The most bytes per key that a server allocates at once for a larger table of keys.
 ///
-/// Redis takes two slots of 8 bytes, and Valkey two buckets of 64 bytes for every seven keys.
-const TABLE_GROWTH_PER_KEY: u64 = 20;
+/// Redis 6.0 takes up to four slots of 8 bytes. Later versions and Valkey take less.
+const TABLE_GROWTH_PER_KEY: u64 = 32;
+/// Allows for the copies of a key in the server's buffers, the script's arguments and the store.
+const COPIES_OF_A_KEY: u64 = 8;
 
 /// How much of a target's memory a copy may take.
 #[derive(Clone, Copy, PartialEq)]
@@ -26,30 +31,47 @@ pub(super) enum Room {
 }
 
 impl Repairs {
-    /// Fails if `target` lacks any of `records`, and is nearly full or refuses to say whether it is.
-    pub(super) async fn check_room(
+    /// Returns those of `targets` that have room for `records`.
+    ///
+    /// Fails if any other lacks a record, or has an older one.
+    pub(super) async fn targets_with_room(
         &self,
-        target: usize,
+        targets: Members,
         records: &[(Vec<u8>, u64)],
-    ) -> Result<(), Fault> {
-        let objection = match self.missing_room(target, records.len() as u64).await {
-            Ok(None) => return Ok(()),
-            Ok(Some(needed)) => nearly_full(target, needed),
-            Err(refusal) if refusal.is_unsupported() => refusal,
-            Err(fault) => return Err(fault),
+    ) -> Result<Members, Fault> {
+        let check = async |target| {
+            let objection = match self.missing_room(target, records).await {
+                Ok(None) => return Ok(Some(target)),
+                Ok(Some(needed)) => nearly_full(target, needed),
+                Err(refusal) if refusal.is_unsupported() => refusal,
+                Err(fault) => return Err(fault),
+            };
+
+            match self.has_records(target, records).await? {
+                true => Ok(None),
+                false => Err(objection),
+            }
         };
 
-        // Raising a record that exists takes no room.
-        let reads = records.iter().map(|(key, _)| ask(&[b"GET", key])).collect();
-        let stored = self.engine.query_many(target, reads).await?;
-        match stored.contains(&Value::Nil) {
-            true => Err(objection),
-            false => Ok(()),
-        }
+        let checked = try_join_all(targets.iter().map(check)).await?;
+        Ok(checked.into_iter().flatten().collect())
     }
 
-    /// The bytes that `master` needs before it gets `added` keys, if it has fewer left.
-    async fn missing_room(&self, master: usize, added: u64) -> Result<Option<u64>, Fault> {
+    async fn has_records(&self, master: usize, records: &[(Vec<u8>, u64)]) -> Result<bool, Fault> {
+        let reads = records.iter().map(|(key, _)| ask(&[b"GET", key])).collect();
+        let stored = self.engine.query_many(master, reads).await?;
+
+        let start_of = |reply: &Value| parse::text(reply)?.parse::<u64>().ok();
+        let mut pairs = stored.iter().zip(records);
+        Ok(pairs.all(|(reply, (_, start))| start_of(reply) >= Some(*start)))
+    }
+
+    /// The bytes that `master` needs before it gets `records`, if it has fewer left.
+    async fn missing_room(
+        &self,
+        master: usize,
+        records: &[(Vec<u8>, u64)],
+    ) -> Result<Option<u64>, Fault> {
         let section = async |name| {
             let reply = self.engine.query(master, info(name)).await?;
             Ok::<_, Fault>(parse::text(&reply).unwrap_or_default().to_owned())
@@ -59,31 +81,35 @@ impl Repairs {
             return Ok(None);
         };
 
-        let needed = needed_room(&section("keyspace").await?, added);
+        let needed = needed_room(&section("keyspace").await?, records);
         Ok((room < needed).then_some(needed))
     }
 }
 
-/// The bytes that a master with this `keyspace` section needs before it gets `added` keys.
+/// The bytes that a master with this `keyspace` section needs before it gets `records`.
 ///
-/// When a table doubles depends on the server, its version and its history. So there must always
+/// When a table grows depends on the server, its version and its history. So there must always
 /// be room for the table of the largest database to do so.
-fn needed_room(keyspace: &str, added: u64) -> u64 {
+fn needed_room(keyspace: &str, records: &[(Vec<u8>, u64)]) -> u64 {
     let count = |line: &str| {
         let (_, counts) = line.split_once(":keys=")?;
         counts.split(',').next()?.parse::<u64>().ok()
     };
     let keys = keyspace.lines().filter_map(count).max().unwrap_or(0);
+    let table = TABLE_GROWTH_PER_KEY.saturating_mul(keys.saturating_add(records.len() as u64));
 
-    let growth = TABLE_GROWTH_PER_KEY.saturating_mul(keys.saturating_add(added));
-    ROOM_FOR_LOCKS.saturating_add(growth)
+    let key_bytes: usize = records.iter().map(|(key, _)| key.len()).sum();
+    let request = COPIES_OF_A_KEY.saturating_mul(key_bytes as u64);
+
+    ROOM_FOR_LOCKS.saturating_add(table).saturating_add(request)
 }
 
 fn nearly_full(master: usize, needed: u64) -> Fault {
+    // The copy may take that room, and its next page needs as much again.
+    let megabytes = needed.div_ceil(1_000_000) * 2;
     let detail = format!(
-        "raise the maxmemory of master {}, since less than {} kB are left",
-        master + 1,
-        needed >> 10
+        "raise the maxmemory of master {} by at least {megabytes} MB",
+        master + 1
     );
     Fault::with_detail(FaultKind::OutOfMemory, detail)
 }
@@ -93,15 +119,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_room_covers_the_doubled_table_of_the_largest_database() {
-        let spare = |keyspace, added| needed_room(keyspace, added) - ROOM_FOR_LOCKS;
-        let table = 4 << 20;
+    fn the_room_covers_the_next_table_of_the_largest_database() {
+        let spare = |keyspace| needed_room(keyspace, &[]) - ROOM_FOR_LOCKS;
 
-        // Redis and Valkey allocate that table once they have these numbers of keys.
-        let redis = "# Keyspace\r\ndb0:keys=3000,expires=0\r\ndb2:keys=262000,expires=7\r\n";
-        assert!(spare(redis, 144) >= table);
-        assert!(spare("db0:keys=229000,expires=0\r\n", 376) >= table);
-
-        assert_eq!(spare("# Keyspace\r\n", 0), 0);
+        // With this many keys, Redis 6.0 allocates 8 MiB once a snapshot has ended.
+        let keyspace = "# Keyspace\r\ndb0:keys=3000,expires=0\r\ndb2:keys=262145,expires=7\r\n";
+        assert!(spare(keyspace) >= 8 << 20);
+        assert_eq!(spare("# Keyspace\r\n"), 0);
     }
 }

@@ -96,7 +96,7 @@ fn a_jobs_record_of_another_type_fails_no_repair() {
 
 /// Repairs a master that has `keys` keys and `room` bytes left, and lacks a thousand records.
 ///
-/// Each caller's `keys` is just below the number at which its server allocates a table of 4 MiB.
+/// Each caller's `keys` is just below the number at which its server allocates a larger table.
 fn assert_room_is_left_for_a_larger_table(flavour: &Flavour, keys: usize, room: u64) {
     let fleet = Fleet::with(3, |_| Server::builder().flavour(flavour.clone())).unwrap();
     let shell = Shell::new(fleet.urls());
@@ -109,25 +109,27 @@ fn assert_room_is_left_for_a_larger_table(flavour: &Flavour, keys: usize, room: 
     let limit = used_memory(&fleet[2]) + room;
     set_limit(&fleet[2..], |_| limit);
     let said = shell.run("masters repair");
-    let left = limit.saturating_sub(used_memory(&fleet[2]));
-    assert!(left > 1_000_000, "{left} bytes are left");
-    assert!(said.expect(0).err.contains("of master 3"), "{said:?}");
+    assert_eq!(key_count(), keys_before);
 
-    // The table doubles during this copy, and the same room must remain afterwards.
-    set_limit(&fleet[2..], |used| used + 12_000_000);
+    // Following the advice once is enough, although the table then grows.
+    let advice = "raise the maxmemory of master 3 by at least ";
+    let (_, amount) = said.expect(0).err.split_once(advice).unwrap();
+    let megabytes: u64 = amount.split_once(" MB").unwrap().0.parse().unwrap();
+    set_limit(&fleet[2..], |_| limit + megabytes * 1_000_000);
     let said = shell.run("masters repair");
     assert_eq!(said.expect(0).err, "");
     assert_eq!(key_count(), keys_before + 1_000);
 }
 
-/// Redis 6.0 allocates the table even if it does not fit.
+/// Redis 6.0 allocates the table even if it does not fit. It takes 4 MiB, or 8 MiB if a snapshot
+/// has deferred it.
 #[test]
 #[ignore = "slow; needs redis-6"]
 fn sharing_the_records_of_jobs_leaves_redis_6_room_to_double_its_table_of_keys() {
-    assert_room_is_left_for_a_larger_table(&Flavour::redis_6(), 262_000, 1_500_000);
+    assert_room_is_left_for_a_larger_table(&Flavour::redis_6(), 262_000, 7_000_000);
 }
 
-/// Later versions allocate it if it just fits, which leaves nothing for locks.
+/// Later versions allocate their 4 MiB if they just fit, which leaves nothing for locks.
 #[test]
 #[ignore = "slow; needs redis-8"]
 fn sharing_the_records_of_jobs_leaves_redis_8_room_to_double_its_table_of_keys() {
@@ -154,4 +156,35 @@ fn the_records_of_jobs_are_shared_with_a_nearly_full_master_that_has_few_keys() 
     let said = operator.run("masters repair");
     assert_eq!(said.expect(0).err, "");
     assert!(fleet[2].exists("quorumlock:done:locks:report:10"));
+}
+
+/// Repairs three masters, of which the first `holders` have records with names of `length` bytes.
+/// The third master evicts, holds a lock and has `room` bytes left. Returns the warnings.
+fn repair_beside_a_lock(holders: usize, length: usize, room: u64) -> String {
+    let fleet = Fleet::with(3, |_| Server::builder().flavour(Flavour::Redis8)).unwrap();
+    let shell = Shell::new(fleet.urls());
+    shell.run("masters admit").expect(0);
+    let prefix = format!("quorumlock:done:{}", "n".repeat(length));
+    add_keys(&fleet[..holders], &prefix, 480);
+
+    tell(&fleet[2..], "SET lock token EX 600");
+    tell(&fleet[2..], "CONFIG SET maxmemory-policy volatile-lru");
+    set_limit(&fleet[2..], |used| used + room);
+    let said = shell.run("masters repair");
+    assert!(fleet[2].exists("lock"), "{said:?}");
+    said.expect(0).err.clone()
+}
+
+/// The request itself takes memory, even if it changes nothing.
+#[test]
+#[ignore = "needs redis-8"]
+fn records_that_a_nearly_full_master_has_are_not_sent_to_it_again() {
+    assert_eq!(repair_beside_a_lock(3, 1_000, 700_000), "");
+}
+
+#[test]
+#[ignore = "needs redis-8"]
+fn records_with_long_names_need_more_room() {
+    let warnings = repair_beside_a_lock(2, 1_000, 1_250_000);
+    assert!(warnings.contains("maxmemory of master 3"), "{warnings}");
 }
