@@ -20,6 +20,8 @@ const ROOM_FOR_LOCKS: u64 = 1 << 20;
 const TABLE_GROWTH_PER_KEY: u64 = 32;
 /// Allows for the copies of a key in the server's buffers, the script's arguments and the store.
 const COPIES_OF_A_KEY: u64 = 8;
+/// Pipelined reads take memory too, so a master that is short of room gets few at a time.
+const READS_AT_ONCE: usize = 32;
 
 /// How much of a target's memory a copy may take.
 #[derive(Clone, Copy, PartialEq)]
@@ -58,12 +60,17 @@ impl Repairs {
     }
 
     async fn has_records(&self, master: usize, records: &[(Vec<u8>, u64)]) -> Result<bool, Fault> {
-        let reads = records.iter().map(|(key, _)| ask(&[b"GET", key])).collect();
-        let stored = self.engine.query_many(master, reads).await?;
-
         let start_of = |reply: &Value| parse::text(reply)?.parse::<u64>().ok();
-        let mut pairs = stored.iter().zip(records);
-        Ok(pairs.all(|(reply, (_, start))| start_of(reply) >= Some(*start)))
+
+        for batch in records.chunks(READS_AT_ONCE) {
+            let reads = batch.iter().map(|(key, _)| ask(&[b"GET", key])).collect();
+            let stored = self.engine.query_many(master, reads).await?;
+            let mut pairs = stored.iter().zip(batch);
+            if pairs.any(|(reply, (_, start))| start_of(reply) < Some(*start)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// The bytes that `master` needs before it gets `records`, if it has fewer left.

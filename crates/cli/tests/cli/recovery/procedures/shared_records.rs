@@ -160,8 +160,8 @@ fn the_records_of_jobs_are_shared_with_a_nearly_full_master_that_has_few_keys() 
 
 /// Repairs three masters, of which the first `holders` have records with names of `length` bytes.
 /// The third master evicts, holds a lock and has `room` bytes left. Returns the warnings.
-fn repair_beside_a_lock(holders: usize, length: usize, room: u64) -> String {
-    let fleet = Fleet::with(3, |_| Server::builder().flavour(Flavour::Redis8)).unwrap();
+fn repair_beside_a_lock(flavour: &Flavour, holders: usize, length: usize, room: u64) -> String {
+    let fleet = Fleet::with(3, |_| Server::builder().flavour(flavour.clone())).unwrap();
     let shell = Shell::new(fleet.urls());
     shell.run("masters admit").expect(0);
     let prefix = format!("quorumlock:done:{}", "n".repeat(length));
@@ -179,12 +179,22 @@ fn repair_beside_a_lock(holders: usize, length: usize, room: u64) -> String {
 #[test]
 #[ignore = "needs redis-8"]
 fn records_that_a_nearly_full_master_has_are_not_sent_to_it_again() {
-    assert_eq!(repair_beside_a_lock(3, 1_000, 700_000), "");
+    assert_eq!(
+        repair_beside_a_lock(&Flavour::Redis8, 3, 1_000, 700_000),
+        ""
+    );
 }
 
 #[test]
 #[ignore = "needs redis-8"]
 fn records_with_long_names_need_more_room() {
-    let warnings = repair_beside_a_lock(2, 1_000, 1_250_000);
+    let warnings = repair_beside_a_lock(&Flavour::Redis8, 2, 1_000, 1_250_000);
     assert!(warnings.contains("maxmemory of master 3"), "{warnings}");
+}
+
+/// On Valkey, a whole page of pipelined reads takes more than this room.
+#[test]
+#[ignore = "needs valkey-9"]
+fn reading_the_records_of_a_nearly_full_master_evicts_no_lock() {
+    assert_eq!(repair_beside_a_lock(&Flavour::Valkey9, 3, 20, 75_000), "");
 }
