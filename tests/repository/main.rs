@@ -5,5 +5,6 @@ mod code;
 mod dependencies;
 mod documents;
 mod files;
+mod layers;
 mod planted;
 mod planted_client;
