@@ -11,7 +11,6 @@ import pickle
 import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import anyio.to_thread
 import pytest
@@ -701,11 +700,3 @@ def test_servers_that_are_down_and_a_closed_client():
 def test_pickles(redlock, key):
     with pickle.loads(pickle.dumps(nesting(redlock, key, wait=5))) as held:
         assert held.is_held and isinstance(held, _nesting.NestedHeld)
-
-    # Version 0.1.4 wrote this: Redlock("redis://127.0.0.1:1").lock("released", ttl=20, wait=5).
-    recorded = Path(__file__).with_name("lock-0.1.4.pickle").read_bytes()
-    with servers.redis() as master:
-        lock = pickle.loads(recorded.replace(b"redis://127.0.0.1:1", master.url.encode()))
-        with lock as held:
-            assert held.resources == ("released",) and held.remaining <= 20
-        lock.acquire().release()

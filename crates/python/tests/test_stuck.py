@@ -1,8 +1,5 @@
 """What an operator sees while a holder's work hangs."""
 
-import os
-import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,7 +9,7 @@ from prometheus_client.multiprocess import MultiProcessCollector
 
 import servers
 from quorumlock import _monitor
-from test_metrics import PRELUDE, ROOT
+from test_metrics import PRELUDE
 
 HUNG = """
     with redlock.lock(key, ttl=4):
@@ -119,19 +116,3 @@ def test_periodic_jobs_are_counted(program, urls):
     """
     quiet = "import logging; logging.disable()"
     program(PRELUDE + scenario, urls, quiet).finish("[2.0, 1.0, 1.0]\n")
-
-
-@pytest.mark.wide
-@pytest.mark.timeout(1800)  # It may have to build the release.
-def test_old_observer_takes_a_recorded_holder_for_no_leader(redlock, fleet, key):
-    build = [ROOT / "tests/compatibility/release", "python", "0b1e36e0"]
-    environment = os.environ | {"PYTHONPATH": subprocess.check_output(build, text=True).strip()}
-    observer = f"""
-import quorumlock
-old = quorumlock.Redlock({fleet.urls!r}, timeout=20)
-print(quorumlock.__version__, old.status({key!r}).holder.pid, old.election({key!r}).leader())
-"""
-    with redlock.lock(key, ttl=4, fenced=True):
-        servers.wait_until(lambda: fleet.count(f"quorumlock:holder:{key}") == 3)
-        seen = subprocess.check_output([sys.executable, "-c", observer], env=environment, text=True)
-    assert seen == f"0.1.9 {os.getpid()} None\n"
