@@ -232,7 +232,7 @@ def test_compat_excludes_redis_py(program, timeout):
 
 def test_the_clock_ignores_freezegun_even_at_import(program):
     code = """
-        from quorumlock._clock import monotonic
+        from quorumlock._runtime._clock import monotonic
         before = monotonic()
         time.sleep(0.1)
         during = monotonic()

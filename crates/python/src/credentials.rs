@@ -1,4 +1,5 @@
-//! Passes the library's requests for credentials to `quorumlock._credentials`, which calls the provider.
+//! Passes the library's requests for credentials to `quorumlock._backend._credentials`, which calls
+//! the provider.
 //!
 //! The requests travel over a channel, so no Rust thread calls Python or owns a Python object. The
 //! channel stays open for as long as a connection may need it, which a held lock can prolong.

@@ -11,7 +11,7 @@ use quorumlock::{Election, Period, Schedule};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The attributes of a `quorumlock._request.Request`. `Redlock.lock` documents the options.
+/// The attributes of a `quorumlock._options._request.Request`. `Redlock.lock` documents the options.
 #[derive(FromPyObject)]
 pub(crate) struct Request {
     resources: Vec<Resource>,

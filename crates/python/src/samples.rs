@@ -1,4 +1,4 @@
-//! The metrics of this process's clients, which `quorumlock._reporter` takes.
+//! The metrics of this process's clients, which `quorumlock._diagnostics._reporter` takes.
 
 use crate::process::{ProcessLocal, locked, refresh_id};
 use pyo3::prelude::*;

@@ -13,7 +13,7 @@ import redis
 import databases
 import quorumlock
 import servers
-from quorumlock import _monitor
+from quorumlock._diagnostics import _monitor
 from quorumlock.compat import _mirror, _server
 from quorumlock.testing import InMemory
 

@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from quorumlock import _names
-from quorumlock._signature import signature_of
+from quorumlock._locks import _names
+from quorumlock._locks._signature import signature_of
 
 # Only from 3.14 on are annotations lazy without this line.
 LAZY = "" if sys.version_info >= (3, 14) else "from __future__ import annotations\n"

@@ -221,5 +221,5 @@ def test_wake_up_during_a_poll_is_not_lost(monkeypatch, redlock, key):
         on_progress()
         return ready
 
-    monkeypatch.setattr(quorumlock._wait._LoopDispatcher, "poll", poll)
+    monkeypatch.setattr(quorumlock._runtime._wait._LoopDispatcher, "poll", poll)
     asyncio.run(asyncio.wait_for(redlock.lock(key).acquire_async(), 20)).release()

@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import quorumlock
-from quorumlock import LockLost, _monitor, compat
+from quorumlock import LockLost, compat
+from quorumlock._diagnostics import _monitor
 from servers import wait_until
 
 

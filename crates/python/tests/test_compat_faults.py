@@ -14,7 +14,8 @@ from redis.retry import Retry
 
 import servers
 from proxy import Proxy
-from quorumlock import _clock, compat
+from quorumlock import compat
+from quorumlock._runtime import _clock
 from quorumlock.compat import _mirror, _server
 
 MARKER = "quorumlock:member"

@@ -17,7 +17,9 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import servers
-from quorumlock import _clock, _monitor, compat
+from quorumlock import compat
+from quorumlock._diagnostics import _monitor
+from quorumlock._runtime import _clock
 from quorumlock.compat import _mirror, _server
 from test_compat_faults import MARKER, Site, acl, name, other_server, site  # noqa: F401
 

@@ -133,7 +133,7 @@ def test_wait_outlasts_the_greenlet_that_wakes_it(program, redlock, key):
         gevent.sleep(0.01)
 
         # An exception from a signal handler could end it in the same way.
-        gevent.kill(quorumlock._wait._hubs[gevent.get_hub()]._reader)
+        gevent.kill(quorumlock._runtime._wait._hubs[gevent.get_hub()]._reader)
         gevent.sleep(0.01)
         print("killed")
         waiter.get()

@@ -331,7 +331,7 @@ def test_child_neither_inherits_a_sinks_mutex_nor_repeats_samples(program):
 def test_signal_while_a_fork_waits_for_a_sink_is_raised_and_no_child_runs(program, fork):
     scenario = f"""
     import asyncio, signal, subprocess
-    quorumlock._reporter._FORK_SECONDS = 600
+    quorumlock._diagnostics._reporter._FORK_SECONDS = 600
     entered, handled, main = threading.Event(), threading.Event(), threading.get_ident()
 
     def record():
@@ -367,7 +367,7 @@ def test_signal_while_a_fork_waits_for_a_sink_is_raised_and_no_child_runs(progra
 def test_time_limit_of_a_worker_thread_outlasts_a_forks_wait_for_a_sink(program):
     scenario = """
     import ctypes
-    quorumlock._reporter._FORK_SECONDS = 600
+    quorumlock._diagnostics._reporter._FORK_SECONDS = 600
     entered = threading.Event()
 
     def is_waiting():
@@ -440,9 +440,9 @@ def test_greenlet_gets_the_mutex_after_a_report(
     use_prometheus()
 
     if starter == "monitor":  # As after the process was out of threads.
-        quorumlock._monitor._reporter = type("Unable", (), dict(start=lambda: None))
+        quorumlock._diagnostics._monitor._reporter = type("Unable", (), dict(start=lambda: None))
         lock()
-        quorumlock._monitor._reporter = quorumlock._reporter
+        quorumlock._diagnostics._monitor._reporter = quorumlock._diagnostics._reporter
     elif starter == "thread pool":
         gevent.get_hub().threadpool.apply(lock)
 
@@ -530,7 +530,7 @@ def test_compat_on_a_redis_py_client_counts_no_locks(program):
 
 
 FULL_MASTER = """
-    quorumlock._monitor.PROBE_SECONDS = 0
+    quorumlock._diagnostics._monitor.PROBE_SECONDS = 0
     use_prometheus()
     lock()
     print("connected")

@@ -18,7 +18,8 @@ import pytest
 import redis
 
 import servers
-from quorumlock import AlreadyDone, LockLost, NoQuorum, Redlock, _monitor
+from quorumlock import AlreadyDone, LockLost, NoQuorum, Redlock
+from quorumlock._diagnostics import _monitor
 from servers import wait_until
 
 # A period that began a minute ago, so that no test crosses a boundary.

@@ -159,7 +159,7 @@ def test_exit_gives_a_running_loss_callback_a_limited_time(program, hangs):
         import logging, quorumlock.testing
         logging.disable()
         if not {hangs}:
-            quorumlock._connection._EXIT_SECONDS = 600
+            quorumlock._backend._connection._EXIT_SECONDS = 600
 
         def on_loss(_):
             called.set()

@@ -21,7 +21,9 @@ from sqlalchemy.util import greenlet_spawn
 
 import quorumlock
 import servers
-from quorumlock import InvalidArgument, LockHeld, LockLost, NoQuorum, Redlock, _monitor, _nesting
+from quorumlock import InvalidArgument, LockHeld, LockLost, NoQuorum, Redlock
+from quorumlock._diagnostics import _monitor
+from quorumlock._locks import _nesting
 from quorumlock.testing import InMemory
 from test_blocks import Interrupted, assert_free, interrupted_at
 from test_greenlets import EVENTLET, GEVENT

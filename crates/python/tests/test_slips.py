@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from quorumlock import LockHeld, _monitor, compat
+from quorumlock import LockHeld, compat
+from quorumlock._diagnostics import _monitor
 from quorumlock.testing import InMemory
 from test_reentrancy import elsewhere
 

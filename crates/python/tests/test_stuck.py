@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.multiprocess import MultiProcessCollector
 
 import servers
-from quorumlock import _monitor
+from quorumlock._diagnostics import _monitor
 from test_metrics import PRELUDE
 
 HUNG = """

@@ -89,8 +89,8 @@ def test_exit_on_top_of_a_native_call_does_not_hang(program, monkeypatch, tmp_pa
 
 def test_exit_on_top_of_a_wait_still_reports_its_metrics(program):
     scenario = """
-    quorumlock._reporter._INTERVAL_MS = 600_000  # Only a flush reports.
-    quorumlock._wait._MAIN_THREAD_MS = 600_000
+    quorumlock._diagnostics._reporter._INTERVAL_MS = 600_000  # Only a flush reports.
+    quorumlock._runtime._wait._MAIN_THREAD_MS = 600_000
     atexit.register(lambda: print(acquired()))
     quorumlock.metrics.use_prometheus()
     redlock.lock(f"{key}:earlier").acquire().release()
@@ -101,7 +101,7 @@ def test_exit_on_top_of_a_wait_still_reports_its_metrics(program):
     # A wait that nothing ends, so that the signal finds it asleep.
     libc.signal(signal.SIGALRM, libc.exit)
     signal.alarm(1)
-    quorumlock._wait.wait(quorumlock._native.sleep(600_000))
+    quorumlock._runtime._wait.wait(quorumlock._native.sleep(600_000))
     """
     assert program(AS_IN_A_MULE + scenario).communicate()[0] == "1.0\n"
 

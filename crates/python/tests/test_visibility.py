@@ -14,7 +14,8 @@ import redis
 
 import quorumlock
 import servers
-from quorumlock import LockLost, Redlock, Stats, _monitor
+from quorumlock import LockLost, Redlock, Stats
+from quorumlock._diagnostics import _monitor
 
 
 def test_loss_is_reported_once_while_the_body_runs(memory, key, logged, caplog):

@@ -10,7 +10,7 @@ from test_greenlets import EXHAUST
 MECHANISMS = {
     "socket": "",
     "timer": "exhaust()",
-    "thread": "quorumlock._wait._relay = quorumlock._wait._Relay()",
+    "thread": "quorumlock._runtime._wait._relay = quorumlock._runtime._wait._Relay()",
 }
 
 
@@ -46,9 +46,11 @@ def test_loop_misses_no_loss_or_timeout(program, mechanism):
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_interrupted_loop_loses_no_wake_up(program, mechanism):
     code = f"""
+        dispatch = quorumlock._runtime._wait.Dispatcher.dispatch
+
         # As a signal handler could, this raises once the wake-up has been taken.
         def interrupt(frame, event, _):
-            if event == "call" and frame.f_code is quorumlock._wait.Dispatcher.dispatch.__code__:
+            if event == "call" and frame.f_code is dispatch.__code__:
                 raise KeyboardInterrupt
 
         {MECHANISMS[mechanism]}

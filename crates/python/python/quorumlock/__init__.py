@@ -12,12 +12,12 @@ See also the modules `barriers` (PostgreSQL), `compat` (redis-py's interface), `
 `testing`.
 """
 
-from . import _initialize, _native
+from . import _native
 from . import metrics as metrics  # Not in `__all__`, where it could hide a program's own name.
-from ._advisory import AdvisoryKey
-from ._client import Redlock, Stats
-from ._decorator import current
-from ._election import Election, Observer
+from ._backend import _initialize
+from ._client._election import Election, Observer
+from ._client._redlock import Redlock, Stats
+from ._client._status import Status
 from ._errors import (
     AlreadyDone,
     Closed,
@@ -32,10 +32,11 @@ from ._errors import (
     NotALock,
     Unavailable,
 )
-from ._held import Held
-from ._lock import Lock
-from ._request import LockOptions
-from ._status import Status
+from ._locks._decorator import current
+from ._locks._held import Held
+from ._locks._lock import Lock
+from ._options._advisory import AdvisoryKey
+from ._options._request import LockOptions
 
 _initialize.initialize()
 

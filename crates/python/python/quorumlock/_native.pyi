@@ -2,11 +2,11 @@ import sys
 from datetime import timedelta
 from typing import Any, Generic, Self, TypeVar, final
 
-from ._advisory import Key
+from ._backend._settings import Settings
+from ._diagnostics._monitor import MasterHealth
 from ._errors import Failure, HolderFields
-from ._monitor import MasterHealth
-from ._request import Request
-from ._settings import Settings
+from ._options._advisory import Key
+from ._options._request import Request
 
 _T_co = TypeVar("_T_co", covariant=True)
 

@@ -12,8 +12,9 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from . import _monitor, _native, _reporter
-from ._arguments import wrong_type
+from . import _native
+from ._diagnostics import _monitor, _reporter
+from ._options._arguments import wrong_type
 
 if TYPE_CHECKING:
     from opentelemetry.metrics import Meter

@@ -3,12 +3,12 @@
 from dataclasses import replace
 from datetime import timedelta
 
-from ._advisory import Resource, key_of
-from ._arguments import Duration, integer, optional_duration, wrong_type
-from ._client import Redlock
-from ._connection import Connection
-from ._settings import Settings
-from ._wait import wait
+from ._backend._connection import Connection
+from ._backend._settings import Settings
+from ._client._redlock import Redlock
+from ._options._advisory import Resource, key_of
+from ._options._arguments import Duration, integer, optional_duration, wrong_type
+from ._runtime._wait import wait
 
 __all__ = ["InMemory"]
 

@@ -19,10 +19,10 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from .. import _native
-from .._advisory import AdvisoryKey
-from .._arguments import wrong_type
 from .._errors import ConfigurationError, Error, InvalidArgument, LockLost
-from .._held import Held
+from .._locks._held import Held
+from .._options._advisory import AdvisoryKey
+from .._options._arguments import wrong_type
 from . import _drivers
 from ._drivers import Row, Statement
 

@@ -7,8 +7,8 @@ their parameters with `{}`, and one without parameters is sent as it is.
 import sys
 from typing import Any, NamedTuple
 
-from .._arguments import wrong_type
 from .._errors import InvalidArgument
+from .._options._arguments import wrong_type
 
 Row = tuple[Any, ...]
 

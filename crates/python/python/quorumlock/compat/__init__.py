@@ -12,11 +12,11 @@ import redis.client
 import redis.lock
 from redis.exceptions import LockError, LockNotOwnedError
 
-from .. import _statement
-from .._connection import Connection
+from .._backend._connection import Connection
 from .._native import Acquisition, Operation
-from .._request import Request
-from .._wait import wait, wait_async
+from .._options._request import Request
+from .._runtime._wait import wait, wait_async
+from .._stack import _statement
 from . import _mirror
 from ._base import BaseLock
 

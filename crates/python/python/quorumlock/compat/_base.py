@@ -22,13 +22,15 @@ from typing import Any, ClassVar
 import redis as redis_py
 from redis.exceptions import LockError, LockNotOwnedError
 
-from .. import _arguments, _clock, _statement
-from .._client import Redlock
-from .._connection import Connection
+from .._backend._connection import Connection
+from .._client._redlock import Redlock
+from .._diagnostics._monitor import Polling
 from .._errors import InvalidArgument, LockLost, NoQuorum, NotALock, Unavailable
-from .._held import Held
-from .._monitor import Polling
-from .._request import LockOptions, Request
+from .._locks._held import Held
+from .._options import _arguments
+from .._options._request import LockOptions, Request
+from .._runtime import _clock
+from .._stack import _statement
 from . import _mirror
 from ._plain import _entering, _PlainLock
 from ._server import server_of

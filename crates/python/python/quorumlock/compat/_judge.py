@@ -16,9 +16,9 @@ from typing import Any, NamedTuple, TypeVar
 
 from redis.exceptions import NoPermissionError, NoScriptError, ResponseError
 
-from .. import _clock
 from .._errors import Error
 from .._native import Clearance, Operation
+from .._runtime import _clock
 from . import _mirror, _script
 from ._server import OTHER_DATABASE, OTHER_SERVER, Fault, Server, Verdict
 

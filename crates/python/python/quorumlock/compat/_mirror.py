@@ -21,10 +21,10 @@ import redis.asyncio.cluster
 import redis.client
 import redis.cluster
 
-from .._client import Redlock
-from .._connection import Connection
+from .._backend._connection import Connection
+from .._client._redlock import Redlock
+from .._diagnostics._monitor import log
 from .._errors import ConfigurationError, InvalidArgument
-from .._monitor import log
 
 Options = dict[str, Any]
 

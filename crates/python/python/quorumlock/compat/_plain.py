@@ -18,13 +18,14 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 import redis as redis_py
 from redis.exceptions import LockError, LockNotOwnedError, NoPermissionError, ResponseError
 
-from .. import _clock, _statement
-from .._connection import Connection
+from .._backend._connection import Connection
+from .._diagnostics._monitor import Polling, Watch, monitor
 from .._errors import Error, LockLost, NoQuorum
-from .._held import Held
-from .._monitor import Polling, Watch, monitor
+from .._locks._held import Held
 from .._native import Acquisition, Guard
-from .._request import LockOptions, Request
+from .._options._request import LockOptions, Request
+from .._runtime import _clock
+from .._stack import _statement
 from . import _mirror, _script
 from ._judge import Judge
 from ._server import RECHECK_SECONDS, Attempt, Server, Verdict

@@ -11,11 +11,12 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, NamedTuple
 
-from .. import _clock, _settings
-from .._connection import Connection
+from .._backend import _settings
+from .._backend._connection import Connection
+from .._diagnostics._monitor import log
 from .._errors import Error
-from .._monitor import log
 from .._native import Clearance
+from .._runtime import _clock
 from . import _mirror, _script
 
 # The library's default TTL, which a lock has while the watchdog extends it.

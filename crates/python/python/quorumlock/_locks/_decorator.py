@@ -9,10 +9,10 @@ from concurrent.futures import Future
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
-from ._arguments import wrong_type
+from .._diagnostics._misplaced import warn_if_misplaced
+from .._diagnostics._streaming import RECIPES, warn_if_streamed
+from .._options._arguments import wrong_type
 from ._held import Held
-from ._misplaced import warn_if_misplaced
-from ._streaming import RECIPES, warn_if_streamed
 
 if TYPE_CHECKING:
     from ._lock import Lock

@@ -16,8 +16,9 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 
-from . import _clock, _forks, _native, _old_gevent, _shutdown, _threads
-from ._wait import pause, wait_async, wait_for_keys
+from .. import _native
+from .._runtime import _clock, _forks, _old_gevent, _shutdown, _threads
+from .._runtime._wait import pause, wait_async, wait_for_keys
 
 # Takes a metric's name and the values of its labels. Its result adds to that counter, or
 # observes a value in that histogram.

@@ -15,11 +15,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Self
 
-from . import _clock, _hints, _reporter, _threads
-from ._errors import Error, LockLost, NoQuorum, from_native
-from ._native import Acquisition, Client, Guard, Notifier, Operation
-from ._request import Request
-from ._wait import Dispatcher, wait_for_keys
+from .._errors import Error, LockLost, NoQuorum, from_native
+from .._native import Acquisition, Client, Guard, Notifier, Operation
+from .._options._request import Request
+from .._runtime import _clock, _threads
+from .._runtime._wait import Dispatcher, wait_for_keys
+from . import _hints, _reporter
 
 log = logging.getLogger("quorumlock")
 

@@ -7,18 +7,19 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
-from . import _callers, _nesting, _statement
+from .._backend._connection import Connection
+from .._diagnostics._monitor import Watch, log
+from .._diagnostics._thread_pool import warn_if_in_dependency
+from .._errors import InvalidArgument
+from .._native import Guard
+from .._options._request import Request
+from .._stack import _callers, _statement
+from . import _nesting
 from ._block import Block
-from ._connection import Connection
 from ._decorator import call_under, decorate
-from ._errors import InvalidArgument
 from ._held import Fence, Held
-from ._monitor import Watch, log
 from ._names import warn_if_template
-from ._native import Guard
 from ._nesting import Nest, NestedHeld, Scope
-from ._request import Request
-from ._thread_pool import warn_if_in_dependency
 
 P = ParamSpec("P")
 T = TypeVar("T")

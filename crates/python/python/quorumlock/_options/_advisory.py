@@ -2,8 +2,8 @@
 
 from typing import final, overload
 
+from .._errors import InvalidArgument
 from ._arguments import Name, integer, name, wrong_type
-from ._errors import InvalidArgument
 
 
 @final

@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from ._errors import InvalidArgument
+from .._errors import InvalidArgument
 
 Duration = float | timedelta
 Name = str | bytes

@@ -18,9 +18,9 @@ import weakref
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar, cast
 
+from .._errors import Failure, from_native
+from .._native import Notifier, Operation
 from . import _threads
-from ._errors import Failure, from_native
-from ._native import Notifier, Operation
 
 T = TypeVar("T")
 Ready = tuple[T | None, Failure | None]

@@ -9,13 +9,16 @@ import weakref
 from datetime import timedelta
 from typing import TypeVar
 
-from . import _clock, _hints, _monitor, _native, _reporter, _shutdown, _sqlalchemy_url
-from ._advisory import AdvisoryKey
+from .. import _native
+from .._diagnostics import _hints, _monitor, _reporter
+from .._errors import Closed, InvalidArgument, Unavailable
+from .._options._advisory import AdvisoryKey
+from .._options._request import Request
+from .._runtime import _clock, _shutdown
+from .._runtime._wait import wait, wait_async
+from . import _sqlalchemy_url
 from ._credentials import Credentials
-from ._errors import Closed, InvalidArgument, Unavailable
-from ._request import Request
 from ._settings import Settings
-from ._wait import wait, wait_async
 
 T = TypeVar("T")
 

@@ -7,10 +7,12 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
 
-from . import _arguments, _native, _sqlalchemy_url
-from ._arguments import Duration, Name, wrong_type
+from .. import _native
+from .._errors import ConfigurationError
+from .._options import _arguments
+from .._options._arguments import Duration, Name, wrong_type
+from . import _sqlalchemy_url
 from ._credentials import Provider
-from ._errors import ConfigurationError
 
 File = str | os.PathLike[str]
 

@@ -10,12 +10,12 @@ import weakref
 from collections.abc import Coroutine
 from typing import Any
 
-from ._errors import Error, LockLost, from_native
-from ._exits import is_own_success
+from .._diagnostics._monitor import log
+from .._errors import Error, LockLost, from_native
+from .._native import Operation
+from .._runtime._wait import loop_dispatcher, wait, wait_async
+from .._stack._exits import is_own_success
 from ._held import Cancellation, Held
-from ._monitor import log
-from ._native import Operation
-from ._wait import loop_dispatcher, wait, wait_async
 
 
 class Block:

@@ -4,20 +4,21 @@ from collections.abc import Callable, Iterable
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
-from . import _reporter, _settings
-from ._advisory import AdvisoryKey, Resource, redis_name, wrong_resource
-from ._arguments import Duration, Name, duration
-from ._connection import Connection
-from ._credentials import Provider
-from ._decorator import decorate
+from .._backend import _settings
+from .._backend._connection import Connection
+from .._backend._credentials import Provider
+from .._backend._settings import File, Settings
+from .._diagnostics import _reporter
+from .._errors import Holder, holder_from_native
+from .._locks._decorator import decorate
+from .._locks._lock import Lock
+from .._locks._names import formatter
+from .._options._advisory import AdvisoryKey, Resource, redis_name, wrong_resource
+from .._options._arguments import Duration, Name, duration
+from .._options._request import LockOptions, OtherOptions, Request, Resources
+from .._runtime._wait import wait, wait_async
 from ._election import Election
-from ._errors import Holder, holder_from_native
-from ._lock import Lock
-from ._names import formatter
-from ._request import LockOptions, OtherOptions, Request, Resources
-from ._settings import File, Settings
 from ._status import Status, status_from_native, time_from_native
-from ._wait import wait, wait_async
 
 P = ParamSpec("P")
 T = TypeVar("T")

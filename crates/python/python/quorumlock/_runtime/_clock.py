@@ -4,7 +4,7 @@ import sys
 import time
 
 if sys.platform == "win32":
-    from ._native import monotonic as monotonic
+    from .._native import monotonic as monotonic
 else:
 
     def monotonic() -> float:

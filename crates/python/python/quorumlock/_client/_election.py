@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from typing import Self
 
-from ._advisory import redis_name
-from ._arguments import Duration, Name
-from ._connection import Connection
-from ._errors import Holder, LockLost, holder_from_native
-from ._lock import Lock
-from ._request import LockOptions, Request
-from ._wait import wait, wait_async
+from .._backend._connection import Connection
+from .._errors import Holder, LockLost, holder_from_native
+from .._locks._lock import Lock
+from .._options._advisory import redis_name
+from .._options._arguments import Duration, Name
+from .._options._request import LockOptions, Request
+from .._runtime._wait import wait, wait_async
 
 
 class Observer:

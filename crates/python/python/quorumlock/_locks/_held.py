@@ -3,11 +3,11 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, cast
 
-from ._arguments import Duration, Name, duration
-from ._errors import Failure, LockLost, from_native
-from ._monitor import Watch, log
-from ._native import Operation
-from ._wait import wait, wait_async
+from .._diagnostics._monitor import Watch, log
+from .._errors import Failure, LockLost, from_native
+from .._native import Operation
+from .._options._arguments import Duration, Name, duration
+from .._runtime._wait import wait, wait_async
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from ._native import Notifier
+from .._native import Notifier
 from ._wait import gevent_main_hub
 
 _FIXED_IN = (26, 8)

@@ -7,10 +7,10 @@ from datetime import time, timedelta
 from typing import Any, Literal, TypedDict, get_args
 from zoneinfo import ZoneInfo
 
-from . import _callers
+from .._errors import InvalidArgument, LockLost
+from .._stack import _callers
 from ._advisory import AdvisoryKey, Key, Resource, key_of, wrong_resource
 from ._arguments import Duration, Name, flag, integer, name, optional_duration, wrong_type
-from ._errors import InvalidArgument, LockLost
 
 Resources = Resource | Iterable[Resource]
 Calendar = Literal["minute", "hour", "hourly", "day", "daily", "week", "weekly", "month", "monthly"]

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 from typing import Any, Literal, NamedTuple
 
-from ._errors import Holder, holder_from_native
+from .._errors import Holder, holder_from_native
 
 
 class Status(NamedTuple):

@@ -19,15 +19,15 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import NamedTuple, cast
 
-from ._advisory import Key
-from ._arguments import Duration
-from ._errors import Failure, InvalidArgument, NoQuorum, from_native
+from .._backend._settings import Settings
+from .._diagnostics._monitor import Monitor, Watch, monitor
+from .._errors import Failure, InvalidArgument, NoQuorum, from_native
+from .._native import Client, Operation, Tether
+from .._options._advisory import Key
+from .._options._arguments import Duration
+from .._options._request import Request
+from .._stack._owner import Owner, current_owner
 from ._held import Cancellation, Fence, Held, HeldResource
-from ._monitor import Monitor, Watch, monitor
-from ._native import Client, Operation, Tether
-from ._owner import Owner, current_owner
-from ._request import Request
-from ._settings import Settings
 
 # The library's default, unless the maximum TTL is shorter.
 _DEFAULT_TTL = timedelta(seconds=30)

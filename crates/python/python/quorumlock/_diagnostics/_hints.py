@@ -5,7 +5,7 @@ import weakref
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-from ._request import Request
+from .._options._request import Request
 
 # Weak, so that a lock does not keep an abandoned task alive.
 TaskRef = weakref.ref[asyncio.Task[Any]]

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from types import FunctionType, ModuleType
 from typing import Any
 
-from ._advisory import AdvisoryKey
-from ._errors import InvalidArgument
-from ._monitor import log
+from .._diagnostics._monitor import log
+from .._errors import InvalidArgument
+from .._options._advisory import AdvisoryKey
 from ._signature import signature_of
 
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")

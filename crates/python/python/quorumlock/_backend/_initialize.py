@@ -2,8 +2,8 @@
 
 import contextlib
 
-from . import _native
-from ._request import Request
+from .. import _native
+from .._options._request import Request
 from ._settings import Settings
 
 

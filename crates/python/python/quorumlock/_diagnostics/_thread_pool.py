@@ -9,7 +9,7 @@ import warnings
 from datetime import timedelta
 from types import FrameType
 
-from ._request import Request
+from .._options._request import Request
 
 _MESSAGE = (
     "waiting for a lock in a `def` dependency can deadlock FastAPI's thread pool; "

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable
 
-from ._errors import Error
+from .._errors import Error
 
 _REMEDY = "pass `url.render_as_string(hide_password=False)`"
 _MASKED = re.compile(r"postgres(ql)?://[^:/@]*:\*\*\*@")

@@ -17,11 +17,11 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
-from . import _forks, _threads
-from ._arguments import wrong_type
-from ._errors import NoQuorum
-from ._native import Client, Operation, ProviderCall
-from ._wait import wait
+from .._errors import NoQuorum
+from .._native import Client, Operation, ProviderCall
+from .._options._arguments import wrong_type
+from .._runtime import _forks, _threads
+from .._runtime._wait import wait
 
 Login = str | bytes | Sequence[str | bytes] | None
 

@@ -1,0 +1,1 @@
+"""A native client: its settings, its credentials and its lifetime."""

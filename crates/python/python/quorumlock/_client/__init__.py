@@ -1,0 +1,1 @@
+"""`Redlock`, and the elections and statuses that it returns."""

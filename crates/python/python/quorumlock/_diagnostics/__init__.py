@@ -1,0 +1,1 @@
+"""Logs, warnings and metrics."""

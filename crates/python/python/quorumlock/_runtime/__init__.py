@@ -1,0 +1,1 @@
+"""Waiting, threads and clocks, under asyncio and gevent, across forks and at exit."""
