@@ -49,9 +49,14 @@ pub(crate) fn read(path: &str) -> String {
 
 /// Every Rust and Markdown file under these folders, in a fixed order.
 pub(crate) fn sources(folders: &[&str]) -> Vec<File> {
+    files_with(&["rs", "md"], folders)
+}
+
+/// Every file with one of these extensions under these folders, in a fixed order.
+pub(crate) fn files_with(extensions: &[&str], folders: &[&str]) -> Vec<File> {
     let mut paths = Vec::new();
     for folder in folders {
-        walk(&root().join(folder), &mut paths);
+        walk(&root().join(folder), extensions, &mut paths);
     }
     paths.sort();
     let relative = |path: &Path| {
@@ -70,16 +75,16 @@ pub(crate) fn sources(folders: &[&str]) -> Vec<File> {
         .collect()
 }
 
-pub(crate) fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
+fn walk(folder: &Path, extensions: &[&str], found: &mut Vec<PathBuf>) {
     let Ok(entries) = fs::read_dir(folder) else {
         return;
     };
     for path in entries.map(|entry| entry.expect("a readable folder").path()) {
         if path.is_dir() && !path.ends_with("target") && !path.ends_with("docs/book") {
-            walk(&path, found);
+            walk(&path, extensions, found);
         } else if path
             .extension()
-            .is_some_and(|extension| extension == "rs" || extension == "md")
+            .is_some_and(|extension| extensions.iter().any(|wanted| extension == *wanted))
         {
             found.push(path);
         }

@@ -2,6 +2,7 @@
 //!
 //! [`check`] applies that rule to a table of layers. A reader for each language supplies the imports.
 
+mod python;
 mod rust;
 
 use crate::files::report;
