@@ -6,7 +6,7 @@
 #[cfg(feature = "durations")]
 pub use crate::lock::settings;
 pub use crate::master::commands::entry::{Expiry, Removed};
-pub use crate::master::{Reason, layout};
+pub use crate::master::{Reason, keyspace, layout};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::front_ends::*;
 #[cfg(feature = "postgres")]

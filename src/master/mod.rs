@@ -6,6 +6,7 @@ pub(crate) mod commands;
 mod fault;
 mod group;
 mod keys;
+pub mod keyspace;
 pub mod layout;
 #[cfg(feature = "testing")]
 mod memory;

@@ -11,6 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorumlock::__private::keyspace;
 use quorumlock::__private::layout::{ADMISSION_KEYS, GROUP_KEYS, period_record_of};
 use quorumlock::{Builder, Diagnosis, Membership, Redlock, Restarts};
 
@@ -231,8 +232,8 @@ async fn count_data(master: &direct::Entry, limit: Duration) -> Option<usize> {
 /// The number of keys in `database`, according to `INFO keyspace`, which lists no empty database.
 fn keys_in(info: &str, database: i64) -> Option<usize> {
     let section = info.strip_prefix("# Keyspace")?;
-    match section.split_once(&format!("db{database}:keys=")) {
-        Some((_, fields)) => fields.split(',').next()?.parse().ok(),
+    match keyspace::databases(section).get(&database) {
+        Some(counts) => counts.keys?.try_into().ok(),
         None => Some(0),
     }
 }

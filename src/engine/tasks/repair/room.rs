@@ -6,6 +6,7 @@
 use super::super::fence_storage::room_in;
 use super::Repairs;
 use crate::master::commands::parse;
+use crate::master::keyspace::databases;
 use crate::master::restart::marker::info;
 use crate::master::{Fault, FaultKind, ask};
 use crate::quorum::Members;
@@ -98,11 +99,8 @@ impl Repairs {
 /// When a table grows depends on the server, its version and its history. So there must always
 /// be room for the table of the largest database to do so.
 fn needed_room(keyspace: &str, records: &[(Vec<u8>, u64)]) -> u64 {
-    let count = |line: &str| {
-        let (_, counts) = line.split_once(":keys=")?;
-        counts.split(',').next()?.parse::<u64>().ok()
-    };
-    let keys = keyspace.lines().filter_map(count).max().unwrap_or(0);
+    let sizes = databases(keyspace).into_values();
+    let keys = sizes.filter_map(|counts| counts.keys).max().unwrap_or(0);
     let table = TABLE_GROWTH_PER_KEY.saturating_mul(keys.saturating_add(records.len() as u64));
 
     let key_bytes: usize = records.iter().map(|(key, _)| key.len()).sum();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorumlock::__private::keyspace::{self, KeyCounts};
 use quorumlock::config::Topology;
 use quorumlock::quorum::quorum_of;
 use quorumlock::{Diagnosis, FaultKind, Restarts};
@@ -242,34 +243,31 @@ pub(super) struct Fsync {
 
 /// The fields of `INFO`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Info(BTreeMap<String, String>);
+pub(super) struct Info {
+    fields: BTreeMap<String, String>,
+    pub(super) databases: BTreeMap<i64, KeyCounts>,
+}
 
 impl Info {
     pub(super) fn read(text: &str) -> Self {
         let fields = text
             .lines()
             .filter_map(|line| line.trim_end().split_once(':'));
-        Self(
-            fields
+        Self {
+            fields: fields
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),
-        )
+            databases: keyspace::databases(text),
+        }
     }
 
     pub(super) fn get(&self, field: &str) -> Option<&str> {
-        let value = self.0.get(field).filter(|value| !value.is_empty());
+        let value = self.fields.get(field).filter(|value| !value.is_empty());
         value.map(String::as_str)
     }
 
     pub(super) fn number(&self, field: &str) -> Option<u64> {
         self.get(field)?.parse().ok()
-    }
-
-    /// The count `keys` or `expires` of a database.
-    pub(super) fn keyspace(&self, database: i64, name: &str) -> Option<u64> {
-        let mut counts = self.get(&format!("db{database}"))?.split(',');
-        let count = counts.find_map(|count| count.strip_prefix(name)?.strip_prefix('='));
-        count?.parse().ok()
     }
 
     /// The field's name if it has no value.

@@ -82,13 +82,14 @@ pub(super) fn large_share(deployment: &Deployment, index: usize) -> Option<u64> 
     let info = server.info.as_ref().ok()?;
     let sample = server.sample.as_ref().ok()?;
 
-    let keys = info.keyspace(master.database, "keys")?;
-    let mut counters = keys
+    let counts = info.databases.get(&master.database)?;
+    let mut counters = counts
+        .keys?
         .saturating_mul(sample.counters)
         .checked_div(sample.keys)?;
     if server.diagnosis.bounded == Some(true) {
         // Those that remain belong to a prefix that the migration has not cleared.
-        counters = counters.saturating_sub(info.keyspace(master.database, "expires")?);
+        counters = counters.saturating_sub(counts.expires?);
     }
 
     let size = sample.counter_name_bytes.checked_div(sample.counters)? + COUNTER_OVERHEAD;
