@@ -1,5 +1,6 @@
 //! SHA-256 fingerprints, by which a URL pins its server's certificate.
 
+use data_encoding::HEXLOWER;
 use std::fmt;
 use std::str::FromStr;
 
@@ -24,27 +25,22 @@ impl FromStr for Fingerprint {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.to_ascii_lowercase();
-        let digits = text.strip_prefix("sha256:").unwrap_or(&text).chars();
-        let digits: Option<Vec<u8>> = digits
-            .filter(|c| *c != ':')
-            .map(|c| u8::try_from(c.to_digit(16)?).ok())
-            .collect();
-        let digits = digits.filter(|digits| digits.len() == 64).ok_or_else(|| {
+        let digits = text.strip_prefix("sha256:").unwrap_or(&text);
+        let bytes = HEXLOWER.decode(digits.replace(':', "").as_bytes()).ok();
+
+        let digest = bytes.and_then(|bytes| bytes.try_into().ok());
+        digest.map(Self).ok_or_else(|| {
             format!(
                 "{PARAMETER} must be the 64 hexadecimal digits that `openssl x509 -noout \
                  -fingerprint -sha256` prints; repeat the parameter for several certificates"
             )
-        })?;
-        Ok(Self(std::array::from_fn(|at| {
-            digits[2 * at] << 4 | digits[2 * at + 1]
-        })))
+        })
     }
 }
 
 /// Shows it as the URL parameter.
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PARAMETER}=")?;
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{PARAMETER}={}", HEXLOWER.encode(&self.0))
     }
 }

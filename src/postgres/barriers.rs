@@ -403,13 +403,7 @@ pub async fn forget(client: &Client, age: Duration) -> Result<u64, Refused> {
 fn text_of(resource: &[u8]) -> Cow<'_, str> {
     match str::from_utf8(resource) {
         Ok(text) if !text.contains('\0') && !text.starts_with("\\x") => Cow::Borrowed(text),
-        _ => {
-            let mut text = "\\x".to_owned();
-            for byte in resource {
-                text.push_str(&format!("{byte:02x}"));
-            }
-            Cow::Owned(text)
-        }
+        _ => Cow::Owned(format!("\\x{}", data_encoding::HEXLOWER.encode(resource))),
     }
 }
 
