@@ -3,6 +3,7 @@
 //! Colours are always emitted; `render` strips them where needed.
 
 use clap::builder::styling::{AnsiColor, Effects, Style};
+use textwrap::{Options, WordSplitter};
 use unicode_width::UnicodeWidthStr;
 
 /// Width when standard output is not a terminal.
@@ -48,21 +49,15 @@ fn cut(text: &str, rows: usize, columns: usize) -> String {
 }
 
 /// Wraps `text` to `width` with a hanging indent, after `head` on the first line.
+///
+/// Lines break only at spaces, so that a URL or an option can be copied in one piece.
 pub(crate) fn hang(head: &str, indent: usize, text: &str, width: usize) -> String {
-    let mut lines = vec![String::new()];
     let room = width.saturating_sub(indent).max(20);
-    for word in text.split(' ') {
-        let line = lines.last().map_or(0, |line| line.chars().count());
-        if line > 0 && line + 1 + word.chars().count() > room {
-            lines.push(String::new());
-        }
-        if let Some(line) = lines.last_mut() {
-            if !line.is_empty() {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-    }
+    let options = Options::new(room)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .break_words(false);
+
+    let lines = textwrap::wrap(text, options);
     head.to_owned() + &lines.join(&format!("\n{:indent$}", ""))
 }
 
@@ -115,8 +110,24 @@ mod tests {
             hang("ok    ", 6, text, 26),
             "ok    one two three four\n      five six seven"
         );
-        let word = "a-word-that-is-longer-than-a-line";
-        assert_eq!(hang("", 0, word, 10), word);
+    }
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        let text = "支払いロック 在庫ロック lock";
+        assert_eq!(hang("", 0, text, 20), "支払いロック\n在庫ロック lock");
+    }
+
+    #[test]
+    fn words_are_never_broken() {
+        for word in [
+            "--no-old-clients",
+            "rediss://cache-1.example.com:6380/0?replicas=2",
+            "とても長い名前のロックです",
+        ] {
+            let wrapped = hang("", 0, &format!("try it with {word} again"), 20);
+            assert_eq!(wrapped, format!("try it with\n{word}\nagain"));
+        }
     }
 
     #[test]
