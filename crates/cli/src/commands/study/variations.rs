@@ -11,7 +11,7 @@ use quorumlock_lab::scenario::{Override, ScenarioFile, Variations};
 use quorumlock_lab::search::Found;
 use serde_json::json;
 
-use super::portable::text::{as_arguments, shell_word};
+use super::portable::text::{as_arguments, shell_assignment, shell_word};
 use super::progress::Progress;
 use super::run::{format_report, is_scenario, line, load, names};
 use super::search::{counts, table, with_counterexample};
@@ -185,7 +185,7 @@ pub(super) fn sweep(
         "quorumlock study sweep {}{} --vary {} --each {each}",
         shell_word(&name),
         as_arguments(changes),
-        shell_word(vary)
+        shell_assignment(vary)
     );
     let cut_short: Vec<u64> = points.iter().map(Found::cut_short).collect();
     let mut text = sweep_table(&file.title, key, &values, &lines, &cut_short);
