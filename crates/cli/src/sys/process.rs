@@ -3,6 +3,8 @@
 use std::convert::Infallible;
 use std::process::Command;
 
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use rustix::process::{Pid, WaitOptions, WaitStatus, getppid, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -25,29 +27,24 @@ pub(crate) async fn keep_reaping() -> Infallible {
     std::future::pending().await
 }
 
-/// Reads `/proc/PID/stat`. The kernel may cut the name in the middle of a character.
-pub(crate) fn stat(pid: i32) -> Option<String> {
-    let bytes = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+/// Reads `/proc/PID/stat`; `None` if the process is gone, or without Linux's /proc.
+pub(crate) fn stat(pid: Pid) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()
 }
 
-/// Reads a field of `/proc/PID/stat`, numbered as in `proc_pid_stat(5)`, that follows the name.
-pub(crate) fn stat_field<T: std::str::FromStr>(pid: Pid, number: usize) -> Option<T> {
-    let stat = stat(pid.as_raw_nonzero().get())?;
-    let (_, after_name) = stat.rsplit_once(')')?;
-    let mut fields = after_name.split_whitespace();
-    fields.nth(number.checked_sub(3)?)?.parse().ok()
+/// Whether a signal has stopped a process. Without /proc, false.
+pub(crate) fn is_stopped(pid: Pid) -> bool {
+    stat(pid).is_some_and(|stat| stat.state == 'T')
 }
 
 /// The parent of this process, its parent, and so on. Without /proc, only the first.
 pub(crate) fn ancestors() -> impl Iterator<Item = Pid> {
-    // Field 4 is the parent's PID.
-    std::iter::successors(getppid(), |pid| stat_field(*pid, 4).and_then(Pid::from_raw))
+    std::iter::successors(getppid(), |pid| Pid::from_raw(stat(*pid)?.ppid))
 }
 
 /// A process's group; `None` if that is outside this PID namespace.
 pub(crate) fn group_of(pid: Pid) -> Option<Pid> {
-    Pid::from_raw(stat_field::<i32>(pid, 5)?.max(0))
+    Pid::from_raw(stat(pid)?.pgrp.max(0))
 }
 
 /// The processes or threads that a folder of /proc lists.

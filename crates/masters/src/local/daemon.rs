@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::LocalMaster;
@@ -279,16 +281,15 @@ fn start_time(pid: u32) -> Option<String> {
         return Some(String::from_utf8_lossy(&printed.stdout).trim().to_owned())
             .filter(|text| !text.is_empty());
     }
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Field 2 is the name in parentheses, which can contain parentheses. Field 3 is the state.
-    let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_whitespace();
-    if ["Z", "X"].contains(&fields.next()?) {
+
+    let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
+    if matches!(stat.state, 'Z' | 'X') {
         return None;
     }
-    // The start time, in clock ticks since boot.
-    let tick = fields.nth(18)?;
+
+    // The start time is in clock ticks since boot.
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    Some(format!("{}/{tick}", boot.trim()))
+    Some(format!("{}/{}", boot.trim(), stat.starttime))
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::clock::eventually;
@@ -81,17 +83,14 @@ fn children(parent: u32) -> Vec<Pid> {
     processes
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
         .filter_map(Pid::from_raw)
-        .filter(|pid| stat(*pid).is_some_and(|(_, of)| of == parent))
+        .filter(|pid| stat(*pid).is_some_and(|stat| stat.ppid == parent.cast_signed()))
         .collect()
 }
 
 fn state(pid: Pid) -> Option<char> {
-    stat(pid).map(|(state, _)| state)
+    stat(pid).map(|stat| stat.state)
 }
 
-/// A process's state and parent PID. They follow its name, which ends at the last parenthesis.
-fn stat(pid: Pid) -> Option<(char, u32)> {
-    let text = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
-    let mut fields = text.rsplit_once(") ")?.1.split(' ');
-    Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))
+fn stat(pid: Pid) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()
 }

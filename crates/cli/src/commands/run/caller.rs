@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, getppid};
 use tokio::sync::oneshot::Receiver;
 
-use crate::sys::process::stat_field;
+use crate::sys::process::stat;
 use crate::sys::thread;
 
 /// The calling process; both fields are `None` without `--until-eof`.
@@ -35,8 +35,7 @@ impl Caller {
         /// Linux sets this flag before it closes a process's files, and reparents its children later.
         const PF_EXITING: u32 = 4;
         self.parent.is_some_and(|parent| {
-            // Field 9 has the kernel's flags of the process.
-            stat_field(parent, 9).is_some_and(|flags: u32| flags & PF_EXITING != 0)
+            stat(parent).is_some_and(|stat| stat.flags & PF_EXITING != 0)
                 || getppid() != Some(parent)
         })
     }

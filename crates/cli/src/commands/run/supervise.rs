@@ -26,7 +26,7 @@ use super::{MARGIN, Plan};
 use crate::client::backend;
 use crate::output::durations::show;
 use crate::sys::clock::{self, Instant};
-use crate::sys::process::stat_field;
+use crate::sys::process;
 use crate::sys::signals::{Signals, is_ending, is_keyboard_signal, is_scaling, stop_this_process};
 
 /// How long before the deadline this process takes over from the warden.
@@ -466,7 +466,7 @@ impl Supervisor<'_> {
 
     fn is_command_stopped(&self) -> bool {
         // Field 3 is the state.
-        self.command.and_then(|pid| stat_field(pid, 3)) == Some('T')
+        self.command.is_some_and(process::is_stopped)
     }
 
     /// The signal that killed COMMAND, if it must have come from the keyboard.

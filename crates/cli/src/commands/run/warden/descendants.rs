@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use procfs_core::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::tree::ProcessTree;
@@ -23,27 +24,24 @@ pub(super) struct Process {
     pub(super) start: u64,
 }
 
+impl From<Stat> for Process {
+    fn from(stat: Stat) -> Self {
+        Self {
+            pid: stat.pid,
+            name: stat.comm,
+            state: stat.state,
+            // The state is that of the main thread, which others can outlive.
+            dead: matches!(stat.state, 'Z' | 'X') && stat.num_threads <= 1,
+            parent: stat.ppid,
+            group: Pid::from_raw(stat.pgrp.max(0)),
+            start: stat.starttime,
+        }
+    }
+}
+
 impl Process {
     pub(super) fn read(pid: i32) -> Option<Self> {
-        Self::parse(&process::stat(pid)?)
-    }
-
-    /// Reads a line as `proc_pid_stat(5)` describes it; the name, in brackets, may hold anything.
-    fn parse(stat: &str) -> Option<Self> {
-        let (up_to_name, after_name) = stat.rsplit_once(')')?;
-        let (pid, name) = up_to_name.split_once(" (")?;
-        let fields = Vec::from_iter(after_name.split_whitespace().take(20));
-        let field = |number: usize| fields.get(number.checked_sub(3)?).copied();
-        Some(Process {
-            pid: pid.parse().ok()?,
-            name: name.to_owned(),
-            state: field(3)?.parse().ok()?,
-            // The state is that of the main thread, which others can outlive.
-            dead: matches!(field(3)?, "Z" | "X") && matches!(field(20)?, "0" | "1"),
-            parent: field(4)?.parse().ok()?,
-            group: Pid::from_raw(field(5)?.parse::<i32>().ok()?.max(0)),
-            start: field(22)?.parse().ok()?,
-        })
+        process::stat(Pid::from_raw(pid)?).map(Self::from)
     }
 
     /// Returns false if the process is gone, or belongs to another user.
@@ -152,43 +150,59 @@ impl Scan {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use std::io::{BufRead, BufReader};
+    use std::ffi::OsStr;
+    use std::io::{BufRead, BufReader, Read};
+    use std::os::unix::ffi::OsStrExt;
     use std::process::{Command, Stdio};
+
+    use procfs_core::FromRead;
 
     use super::*;
     use crate::sys::clock::Instant;
 
+    /// Parses a line that has the fields up to the start time. The others are zero.
+    fn parse(line: &str) -> Process {
+        let line = line.to_owned() + &" 0".repeat(30);
+        Stat::from_read(line.as_bytes()).unwrap().into()
+    }
+
     #[test]
-    fn a_name_may_hold_brackets_and_blanks() {
-        let line =
-            "77 (a ) 1 (b)) S 12 34 34 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 987654 1000 200";
-        assert_eq!(
-            Process::parse(line),
-            Some(Process {
-                pid: 77,
-                name: "a ) 1 (b)".to_owned(),
-                state: 'S',
-                dead: false,
-                parent: 12,
-                group: Pid::from_raw(34),
-                start: 987_654
-            })
-        );
-        assert_eq!(Process::parse("77 (x"), None);
+    fn a_name_may_hold_any_bytes() {
+        let parent = std::process::id().cast_signed();
+        for (name, expected) in [
+            (&b"a ) 1 (b)"[..], "a ) 1 (b)"),
+            (b"two\nlines", "two\nlines"),
+            (b"caf\xe9", "caf\u{fffd}"),
+            // The kernel keeps 15 bytes, even if that cuts a character.
+            ("éééééééé".as_bytes(), "ééééééé\u{fffd}"),
+        ] {
+            let script = r#"printf %s "$1" >/proc/$$/comm; echo; read a"#;
+            let mut command = Command::new("sh");
+            command
+                .args(["-c", script, "sh"])
+                .arg(OsStr::from_bytes(name));
+            command.stdin(Stdio::piped()).stdout(Stdio::piped());
+            let mut shell = command.spawn().unwrap();
+            shell.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+
+            let process = Process::read(shell.id().cast_signed()).unwrap();
+            assert_eq!((&*process.name, process.parent), (expected, parent));
+            shell.wait().unwrap();
+        }
     }
 
     #[test]
     fn a_process_lives_until_its_last_thread_has_exited() {
         for (threads, dead) in [(1, true), (2, false)] {
             let line = format!("77 (a) Z 12 34 34 0 -1 0 1 2 3 4 5 6 7 8 20 0 {threads} 0 987654");
-            assert_eq!(Process::parse(&line).unwrap().dead, dead, "{line}");
+            assert_eq!(parse(&line).dead, dead, "{line}");
         }
     }
 
     #[test]
     fn a_process_that_is_being_released_has_no_group() {
         let line = "77 (a) X 0 -1 -1 0 -1 0 1 2 3 4 5 6 7 8 20 0 0 0 987654";
-        assert_eq!(Process::parse(line).unwrap().group, None);
+        assert_eq!(parse(line).group, None);
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub(crate) fn can_find_descendants() -> bool {
     let own = std::process::id().to_string();
     cfg!(target_os = "linux")
         && std::fs::read_link("/proc/self").is_ok_and(|link| link.as_os_str() == own.as_str())
-        && crate::sys::process::stat(1).is_some()
+        && crate::sys::process::stat(Pid::INIT).is_some()
 }
 
 /// COMMAND and all its descendants.

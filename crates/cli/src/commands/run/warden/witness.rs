@@ -22,7 +22,7 @@ use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process
 use super::descendants::Process;
 use super::{WITNESS, tree};
 use crate::sys::exit::Exit;
-use crate::sys::process::{ancestors, group_of, ids_in, stat_field};
+use crate::sys::process::{ancestors, group_of, ids_in, is_stopped};
 use crate::sys::signals;
 
 /// The process name. If `pkill -f quorumlock` matched it, that would pass for a signal to the group.
@@ -126,8 +126,7 @@ impl Witness {
         loop {
             match self.socket()?.read_exact(&mut byte) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    // Field 3 is the state.
-                    self.was_stopped |= stat_field(self.pid, 3) == Some('T');
+                    self.was_stopped |= is_stopped(self.pid);
                     kill_process(self.pid, Signal::CONT)?
                 }
                 result => return result.map(|()| byte[0]),
