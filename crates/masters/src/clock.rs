@@ -26,13 +26,6 @@ impl Stopwatch {
     }
 }
 
-/// The time since boot, which is comparable across processes.
-#[must_use]
-pub fn since_boot() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    Duration::try_from(time).unwrap_or_default()
-}
-
 /// Sleeps. Use it only where the delay is a test's input, never for synchronization.
 #[expect(
     clippy::disallowed_methods,

@@ -1,5 +1,7 @@
 //! A test harness with real Redis and PostgreSQL servers and fault injection.
 //!
+//! This crate is internal to quorumlock, and its API may change in any release.
+//!
 //! The API is blocking and needs no async runtime, so it also works while a test's own runtime is
 //! blocked. It has no lock logic: it starts servers, injects faults and records requests.
 //!
@@ -54,7 +56,7 @@ mod wallclock;
 mod wire;
 
 pub use client::{ClientProcess, hear, say};
-pub use clock::{Stopwatch, eventually, pause, since_boot};
+pub use clock::{Stopwatch, eventually, pause};
 pub use fleet::Fleet;
 pub use lateness::lateness;
 pub use log::Request;

@@ -13,7 +13,7 @@ pub(super) const STATE: &str = "masters.json";
 const STATE_NEW: &str = "masters.json.new";
 /// The file's `version` for independent masters.
 const INDEPENDENT: u32 = 1;
-/// Its `version` for a Sentinel group. Earlier releases reject it instead of listing six masters.
+/// Its `version` for a Sentinel group. Its six servers count as one master.
 const SENTINEL_GROUP: u32 = 2;
 
 /// One server in the state file.

@@ -110,13 +110,6 @@ impl ScriptedMaster {
             .map_or(0, |rule| rule.times_triggered)
     }
 
-    /// The earlier name of [`times_triggered`](Self::times_triggered).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn struck(&self, id: RuleId) -> u64 {
-        self.times_triggered(id)
-    }
-
     /// Sets or clears the fault for new connections.
     pub fn on_connect(&self, fault: Option<ConnectFault>) {
         lock(&self.state).on_connect = fault;
