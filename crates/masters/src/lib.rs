@@ -14,6 +14,8 @@
 //! * [`Postgres`], [`Database`], [`PgBouncer`] and [`Pgpool`]: a PostgreSQL server and its poolers;
 //! * [`local`]: throwaway masters that outlive the process that started them.
 //!
+//! The replicated servers, the scripted master and PostgreSQL need the default feature `testing`.
+//!
 //! ```no_run
 //! use quorumlock_masters::{Fleet, Relay, Rule};
 //! use std::time::Duration;
@@ -42,14 +44,18 @@ mod log;
 mod monitor;
 mod network;
 mod ports;
+#[cfg(feature = "testing")]
 mod postgres;
 mod process;
 mod program;
 mod relay;
+#[cfg(feature = "testing")]
 mod replicated;
 mod resp;
 mod scratch;
+#[cfg(feature = "testing")]
 mod scripted;
+mod sentinel_config;
 mod server;
 mod start;
 mod wallclock;
@@ -62,12 +68,15 @@ pub use lateness::lateness;
 pub use log::Request;
 pub use monitor::Monitor;
 pub use network::Network;
+#[cfg(feature = "testing")]
 pub use postgres::{Database, PgBouncer, Pgpool, Postgres, PostgresBuilder, SqlError};
 pub use process::Process;
 pub use program::Flavour;
 pub use relay::{Answer, Close, Connections, Exchange, Relay, Rule};
+#[cfg(feature = "testing")]
 pub use replicated::{Cluster, Group, Migration, SentinelGroup};
 pub use resp::{CommandParser, Reply};
+#[cfg(feature = "testing")]
 pub use scripted::{
     ConnectFault, Fault, FaultRule, RuleId, ScriptCall, ScriptedMaster, Store, WRONG_TYPE,
 };

@@ -15,7 +15,7 @@ use super::daemon::ask;
 use super::error::LocalError;
 use super::state::{Record, State};
 use crate::clock::eventually;
-use crate::replicated::{SENTINEL_NAME, sentinel_configuration};
+use crate::sentinel_config::{NAME, configuration};
 
 const REPLICAS: usize = 2;
 /// The data nodes.
@@ -51,7 +51,7 @@ pub(super) fn arguments(
     if index >= NODES {
         let file = home.join("sentinel.conf");
         if !file.exists() {
-            let text = sentinel_configuration(ports[0], &ports[1..NODES], DOWN_AFTER_MS);
+            let text = configuration(ports[0], &ports[1..NODES], DOWN_AFTER_MS);
             fs::write(&file, text).map_err(LocalError::io(&file))?;
         }
         return Ok(vec![file.into(), "--sentinel".into()]);
@@ -124,7 +124,7 @@ pub(super) fn as_master(state: &State, servers: &[LocalMaster]) -> Option<LocalM
     let hosts: Vec<String> = servers.iter().skip(NODES).map(host).collect();
     let hosts = hosts.join(",");
     Some(LocalMaster {
-        url: format!("redis+sentinel://{hosts}/{SENTINEL_NAME}?replicas={REPLICAS}"),
+        url: format!("redis+sentinel://{hosts}/{NAME}?replicas={REPLICAS}"),
         alive: servers.iter().any(|server| server.alive),
         answering: primary.is_some_and(|primary| primary.answering),
         ..primary.or(servers.first())?.clone()
@@ -145,7 +145,7 @@ pub(super) fn role(index: usize, server: &LocalMaster) -> Role {
 
 /// The primary's port according to the first Sentinel that answers.
 fn named_primary(state: &State) -> Option<u16> {
-    let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", SENTINEL_NAME];
+    let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME];
     let mut sentinels = state.masters.iter().skip(NODES);
     sentinels.find_map(|sentinel| {
         ask(sentinel.port, &question)?

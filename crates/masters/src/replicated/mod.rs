@@ -12,7 +12,6 @@ use std::time::Duration;
 pub use self::cluster::{Cluster, Migration};
 pub use self::group::Group;
 pub use self::sentinel::SentinelGroup;
-pub(crate) use self::sentinel::{NAME as SENTINEL_NAME, configuration as sentinel_configuration};
 use crate::clock::pause;
 use crate::resp::Reply;
 use crate::server::Server;

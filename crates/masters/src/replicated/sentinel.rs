@@ -6,10 +6,10 @@ use super::{Group, PEER, base_url, follows, replication, run, started, wait_unti
 use crate::fail;
 use crate::fleet::start_all;
 use crate::resp::Reply;
+use crate::sentinel_config::{NAME, configuration};
 use crate::server::Server;
 use crate::start::ServerBuilder;
 
-pub(crate) const NAME: &str = "locks";
 /// The usual `down-after-milliseconds`.
 ///
 /// It is longer than any test, so that only [`SentinelGroup::await_failover`] starts a failover.
@@ -17,18 +17,6 @@ const NEVER_DOWN_MS: u32 = 600_000;
 /// `down-after-milliseconds` during a failover. It also applies to the replicas, which must not
 /// seem down on a busy host.
 const DOWN_AFTER_MS: u32 = 1000;
-
-/// A Sentinel's configuration file. Listing the replicas saves the 10 s that discovery can take.
-pub(crate) fn configuration(primary: u16, replicas: &[u16], down_after_ms: u32) -> String {
-    let known = |port| format!("sentinel known-replica {NAME} 127.0.0.1 {port}\n");
-    format!(
-        "sentinel monitor {NAME} 127.0.0.1 {primary} 2\n\
-         sentinel down-after-milliseconds {NAME} {down_after_ms}\n\
-         sentinel failover-timeout {NAME} 5000\n\
-         sentinel parallel-syncs {NAME} 9\n{}",
-        replicas.iter().map(known).collect::<String>()
-    )
-}
 
 /// Sentinel 6 lacks this command, and takes seconds longer for each step.
 fn set_periods(sentinel: &Server, periods: &str) {
