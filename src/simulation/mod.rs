@@ -5,30 +5,18 @@
 //! `docs/verification.md` says what this covers and how to replay a failure.
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 
+mod cases;
 mod checks;
-mod clearances;
-mod coincidences;
 mod draw;
-mod exemptions;
-mod failovers;
 mod faults;
 mod group;
 mod health;
 mod history;
-mod logins;
 mod network;
 mod operator;
 mod plan;
-mod procedures;
-mod races;
-mod recoveries;
-mod refusals;
-mod regressions;
-mod rivals;
-mod scripted;
 mod search;
 mod shrink;
-mod sickness;
 mod time;
 mod workload;
 mod world;

@@ -1,6 +1,6 @@
 //! Waiters that can hold a lock together are let in together.
 //!
-//! `src/simulation/regressions.rs` checks how long that takes.
+//! `src/simulation/cases/regressions.rs` checks how long that takes.
 
 use super::eventually;
 use crate::fixture::{builder_for, connect_all_with};

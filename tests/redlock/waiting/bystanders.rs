@@ -1,4 +1,4 @@
-//! A slow master does not hold up waiters. `src/simulation/regressions.rs` covers slow clients.
+//! A slow master does not hold up waiters. `src/simulation/cases/regressions.rs` covers slow clients.
 
 use super::{eventually, ms};
 use crate::fixture::{GENEROUS, connect_all_with, default_timeouts, within};

@@ -1,18 +1,18 @@
 //! Plans that show what is right again after a loss, and what needs the operator.
 
-use super::checks::Check;
 use super::failovers::contended;
-use super::group::NODES;
-use super::history::History;
-use super::plan::{
+use super::regressions::{client, cut, passes, passing_histories, plan};
+use crate::config::Topology;
+use crate::lock::Restarts;
+use crate::simulation::checks::Check;
+use crate::simulation::group::NODES;
+use crate::simulation::history::History;
+use crate::simulation::plan::{
     Client, Data, FOREVER, Fault, Job::*, Kind::*, Millis, Plan, Procedure, Replicated, Step, TTL,
     Threads, Trigger,
 };
-use super::regressions::{client, cut, passes, passing_histories, plan};
-use super::time::{now, sleep_until};
-use super::world;
-use crate::config::Topology;
-use crate::lock::Restarts;
+use crate::simulation::time::{now, sleep_until};
+use crate::simulation::world;
 
 fn history(plan: &Plan) -> History {
     let report = world::run(plan, false);

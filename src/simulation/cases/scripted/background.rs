@@ -3,8 +3,8 @@
 use super::intercept::{Gate, LOADING, answer};
 use super::{MOMENT, builder, connect, lose_data, masters, next_token, recorded_repair, until};
 use crate::lock::Restarts;
+use crate::simulation::cases::races::passes_with;
 use crate::simulation::plan::TTL;
-use crate::simulation::races::passes_with;
 use crate::simulation::time::{sleep, span};
 
 #[test]

@@ -1,10 +1,10 @@
 //! How many round trips a login takes, which decides how distant a master may be.
 
-use super::plan::{FOREVER, Fault, Kind::Delay, Link, Millis, Plan, TTL};
 use super::races::{idle, passes_with};
 use super::regressions::plan;
-use super::time::span;
 use crate::master::Front;
+use crate::simulation::plan::{FOREVER, Fault, Kind::Delay, Link, Millis, Plan, TTL};
+use crate::simulation::time::span;
 use std::sync::Arc;
 
 const ROUND_TRIP: Millis = 150;

@@ -3,13 +3,13 @@
 //! A change of timing can make such a plan pass without its fix, so add none. Write a test that orders
 //! the events itself, as in [`races`](super::races).
 
-use super::plan::{
-    Client, Data::*, Direction::*, FOREVER, Fault, Job::*, Kind::*, Link, Plan, Procedure::*,
-    Replicated, Step, Threads, Trigger, Usage::*,
-};
 use super::regressions::{client, passes, plan};
 use crate::config::Topology;
 use crate::lock::Restarts::*;
+use crate::simulation::plan::{
+    Client, Data::*, Direction::*, FOREVER, Fault, Job::*, Kind::*, Link, Plan, Procedure::*,
+    Replicated, Step, Threads, Trigger, Usage::*,
+};
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]

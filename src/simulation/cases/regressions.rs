@@ -1,13 +1,13 @@
 //! Shrunk plans of faults that the search has found. Each runs under several seeds.
 
-use super::checks::HEALTHY_GAP;
-use super::history::History;
-use super::plan::{
+use crate::lock::Restarts::*;
+use crate::simulation::checks::HEALTHY_GAP;
+use crate::simulation::history::History;
+use crate::simulation::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job, Job::*, Kind::*, Link, Millis, Plan,
     Procedure::*, Threads, Usage::*,
 };
-use super::world;
-use crate::lock::Restarts::*;
+use crate::simulation::world;
 
 pub(super) fn passes(plan: &Plan) {
     passing_histories(plan);

@@ -10,16 +10,16 @@ mod periods;
 mod repairs;
 mod restorations;
 
-use super::plan::{Data, Millis, Plan, TTL};
 use super::races::idle;
 use super::regressions::plan;
-use super::time::{sleep, span};
-use super::world::World;
 use crate::Membership;
 use crate::lock::{Builder, Redlock};
 use crate::master::restart::repair::{Repaired, admission_of};
 use crate::master::{Memory, REPAIR_KEY};
 use crate::quorum::{MARKER_KEY, Marker, MarkerState, ServerTime};
+use crate::simulation::plan::{Data, Millis, Plan, TTL};
+use crate::simulation::time::{sleep, span};
+use crate::simulation::world::World;
 
 /// The counter of the lock `a`.
 const COUNTER: &str = "quorumlock:fence:a";

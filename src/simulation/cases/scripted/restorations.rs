@@ -8,8 +8,8 @@ use super::{
     next_token, restart, set, until_all_vote,
 };
 use crate::lock::{Redlock, Restarts};
+use crate::simulation::cases::races::passes_with;
 use crate::simulation::plan::{Data, FOREVER, Fault, Kind, Link, TTL};
-use crate::simulation::races::passes_with;
 use crate::simulation::time::{now, sleep, span};
 use crate::simulation::world::World;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -4,15 +4,15 @@
 //! lossy one is among the first to deny.
 
 use super::failovers::contended;
-use super::plan::{FOREVER, Fault, Kind::Delay, Link, Millis, Plan, TIMEOUT, TTL};
 use super::races::{idle, passes_with};
 use super::regressions::plan;
-use super::time::{now, sleep, sleep_until, span};
-use super::world::World;
 use crate::config::Topology;
 use crate::error::ErrorKind;
 use crate::lock::{Lock, Redlock};
 use crate::master::Front;
+use crate::simulation::plan::{FOREVER, Fault, Kind::Delay, Link, Millis, Plan, TIMEOUT, TTL};
+use crate::simulation::time::{now, sleep, sleep_until, span};
+use crate::simulation::world::World;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -2,19 +2,19 @@
 //!
 //! Each step either waits for the one before it, or leaves it many round trips. So no seed matters.
 
-use super::checks;
 use super::failovers::{PROMOTED, contended};
-use super::group::NODES;
-use super::history::{Call, Request};
-use super::plan::{
-    Client, Data, Direction::Both, FOREVER, Fault, Job::*, Kind::*, Link, Plan, TIMEOUT, TTL,
-};
 use super::regressions::{client, cut, plan};
-use super::time::{now, sleep, sleep_until, span, unless};
-use super::world::{self, Report, World};
 use crate::config::Topology;
 use crate::lock::{Redlock, Released, Restarts};
 use crate::master::Front;
+use crate::simulation::checks;
+use crate::simulation::group::NODES;
+use crate::simulation::history::{Call, Request};
+use crate::simulation::plan::{
+    Client, Data, Direction::Both, FOREVER, Fault, Job::*, Kind::*, Link, Plan, TIMEOUT, TTL,
+};
+use crate::simulation::time::{now, sleep, sleep_until, span, unless};
+use crate::simulation::world::{self, Report, World};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -1,15 +1,15 @@
 //! Plans in which a primary gets its majority back, and harmless ones that resemble them.
 
-use super::checks::Check;
-use super::draw::{self, TOPOLOGIES};
 use super::failovers::{PROMOTED, contended, keeps_its_lock};
-use super::group::NODES;
-use super::plan::{
+use super::regressions::{client, passes};
+use crate::config::Topology;
+use crate::simulation::checks::Check;
+use crate::simulation::draw::{self, TOPOLOGIES};
+use crate::simulation::group::NODES;
+use crate::simulation::plan::{
     Client, Data, FOREVER, Fault, Job::*, Kind::*, Millis, Plan, Replicated, Return, TTL,
 };
-use super::regressions::{client, passes};
-use super::world;
-use crate::config::Topology;
+use crate::simulation::world;
 
 /// A group with one client, which tries a fenced lock again and again.
 fn busy(replicas: u8, faults: Vec<Fault>) -> Plan {

@@ -1,15 +1,15 @@
 //! Plans that show what the manual promises for a replicated group, and where that ends.
 
-use super::checks::Check;
-use super::draw::TOPOLOGIES;
-use super::group::{NODES, OTHERS};
-use super::plan::{
+use super::regressions::{client, cut, passes, plan};
+use crate::config::Topology;
+use crate::simulation::checks::Check;
+use crate::simulation::draw::TOPOLOGIES;
+use crate::simulation::group::{NODES, OTHERS};
+use crate::simulation::plan::{
     Client, Data, Direction, FOREVER, Fault, Job::*, Kind, Kind::*, Link, Millis, Plan, Replicated,
     TTL,
 };
-use super::regressions::{client, cut, passes, plan};
-use super::world;
-use crate::config::Topology;
+use crate::simulation::world;
 
 pub(super) const PROMOTED: usize = NODES.start + 1;
 

@@ -1,14 +1,14 @@
 //! Plans in which a visitor checks what a procedure has done to a name that no client uses.
 
 use super::failovers::contended;
-use super::group::NODES;
-use super::plan::{Data, Direction, Fault, Job::*, Kind::*, Link, Plan, Procedure};
 use super::races::run_with;
 use super::regressions::{client, cut, plan};
-use super::time::{sleep, sleep_until, span};
-use super::world::{Settings, World};
 use crate::config::Topology;
 use crate::lock::{Job, Period, Redlock, Restarts};
+use crate::simulation::group::NODES;
+use crate::simulation::plan::{Data, Direction, Fault, Job::*, Kind::*, Link, Plan, Procedure};
+use crate::simulation::time::{sleep, sleep_until, span};
+use crate::simulation::world::{Settings, World};
 use redis::Value;
 use std::time::Duration;
 

@@ -3,15 +3,15 @@
 //! Safety: after a restart, no client that can know of it is cleared while a lost lock may be valid.
 //! Liveness: every client is cleared soon after that, whatever was flushed.
 
-use super::draw::Dice;
-use super::plan::{Data, Fault, Job, Kind, Link, Millis, Plan, TTL};
 use super::regressions::{client, cut, plan};
-use super::time::{now, sleep, span, together, up_to};
-use super::world::{self, World};
 use crate::engine::Clearance;
 use crate::lock::{Builder, Redlock, Restarts};
 use crate::master::Memory;
 use crate::quorum::MARKER_KEY;
+use crate::simulation::draw::Dice;
+use crate::simulation::plan::{Data, Fault, Job, Kind, Link, Millis, Plan, TTL};
+use crate::simulation::time::{now, sleep, span, together, up_to};
+use crate::simulation::world::{self, World};
 use crate::sys::random;
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,14 +1,14 @@
 //! Tests of the checks themselves: each excuses what no client can avoid, but not what resembles it.
 
-use super::checks::{self, Check, Violation};
-use super::history::{Call, History, Hold, Outage, Request};
-use super::plan::{FOREVER, Fault, Job, Job::*, Kind::*, Link, TIMEOUT, TTL};
 use super::races::{idle, run_with};
 use super::regressions::{client, plan};
-use super::time::{now, sleep_until, span};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Key, Keys};
+use crate::simulation::checks::{self, Check, Violation};
+use crate::simulation::history::{Call, History, Hold, Outage, Request};
+use crate::simulation::plan::{FOREVER, Fault, Job, Job::*, Kind::*, Link, TIMEOUT, TTL};
+use crate::simulation::time::{now, sleep_until, span};
 use crate::sys::lock;
 
 fn request(client: usize, job: Job) -> Request {

@@ -1,11 +1,11 @@
 //! Contention beside one sick master.
 
-use super::draw::Dice;
-use super::draw::sick::{SICKNESSES, Sickness};
-use super::plan::{
+use super::regressions::{client, cut, passes, passing_histories, plan};
+use crate::simulation::draw::Dice;
+use crate::simulation::draw::sick::{SICKNESSES, Sickness};
+use crate::simulation::plan::{
     Data, Direction, FOREVER, Fault, Job, Kind, Millis, Plan, SICKNESS_NOTICED, Threads,
 };
-use super::regressions::{client, cut, passes, passing_histories, plan};
 
 /// One of the three masters has the lock's queue.
 #[test]

@@ -1,0 +1,15 @@
+//! Chosen plans and orders of events, each with what it must show.
+
+mod clearances;
+mod coincidences;
+mod exemptions;
+mod failovers;
+mod logins;
+mod procedures;
+mod races;
+mod recoveries;
+mod refusals;
+mod regressions;
+mod rivals;
+mod scripted;
+mod sickness;
