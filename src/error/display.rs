@@ -236,6 +236,10 @@ fn hint(fault: &Fault) -> Option<&'static str> {
         FaultKind::Timeout if reason == Some(Reason::LateRequest) => {
             "allow a longer wait, or find what used it up, such as a busy thread in the caller or a slow login"
         }
+        FaultKind::Timeout if reason == Some(Reason::StalledTls) => {
+            "check the server's load, and the proxies and the MTU on the way to it. Only on a network that you trust, \
+             set sslmode=disable instead: it sends the password and all statements unencrypted"
+        }
         FaultKind::Timeout => "check the server's load and the network, or raise the timeout",
         FaultKind::Auth => "check the user, password or client certificate",
         FaultKind::NoPermission if reason == Some(Reason::ForbiddenKey) => {

@@ -222,6 +222,8 @@ pub enum Reason {
     MalformedMarker,
     /// A request to PostgreSQL timed out, but had begun only after the end of the wait.
     LateRequest,
+    /// PostgreSQL agreed to TLS that the URL does not require, but the handshake timed out.
+    StalledTls,
     /// No rule in PostgreSQL's `pg_hba.conf` admits this kind of connection.
     NoHbaRule,
     /// PostgreSQL has otherwise refused the login with SQLSTATE 28000, which is not the code of a wrong password.

@@ -550,7 +550,6 @@ impl<'a> Acquisition<'a> {
     fn time_left_with_grace(&self) -> Duration {
         self.time_limit()
             .saturating_add(GRACE)
-            .saturating_add(self.pool.tls_delay(self.began))
             .saturating_sub(self.waited())
     }
 

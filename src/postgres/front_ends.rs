@@ -1,42 +1,16 @@
 //! What the command and the Python package need of this backend. `__private` exports it.
 
-use super::{Builder, Held, Locks};
+use super::{Builder, Held};
 use crate::answer::Answer;
 use crate::error::Error;
 use crate::error::names::Names;
 use crate::master::Keys;
 use crate::quorum::AcquireOutcome;
-use crate::sys::clock;
 use crate::telemetry::samples::Buffer;
 use crate::telemetry::{AcquireTrace, Purpose, Telemetry, Votes};
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// As [`Builder::connect`], but returns `None` after `limit`.
-///
-/// The time for TLS that the URL does not require is not counted, and is returned with the handle.
-///
-/// # Errors
-/// As [`Builder::connect`].
-///
-/// # Cancel safety
-/// Dropping the future drops the handle.
-pub async fn connect_within(
-    builder: Builder,
-    limit: Duration,
-) -> Result<Option<(Locks, Duration)>, Error> {
-    let began = clock::now();
-    let locks = builder.start()?;
-
-    let outcome = locks
-        .pool
-        .await_login(began, limit, pin!(locks.log_in()))
-        .await;
-    let excused = locks.pool.tls_delay(began);
-    Ok(outcome.transpose()?.map(|()| (locks, excused)))
-}
 
 /// Reads the user and password from `file`, which the URL came from, for each new connection.
 ///

@@ -1,9 +1,7 @@
 //! When `sslmode=prefer` lets a password cross the network in plaintext, as a recording proxy sees it.
 
-use crate::sslmode::{OPTIONAL, PLAIN, REQUIRED, TLS};
-use crate::sslmode::{encryption_of_locks, server, set_rules, tls_server};
+use crate::sslmode::{OPTIONAL, REQUIRED, TLS, encryption_of_locks, set_rules, tls_server};
 use crate::support::{completes, eventually, ms, secs};
-use quorumlock::__private::connect_within;
 use quorumlock::postgres::{Builder, Locks};
 use quorumlock_masters::Postgres;
 use std::io;
@@ -12,10 +10,10 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The first bytes of such a record in TLS 1.3.
+/// The first bytes of such records in TLS 1.3.
+const HANDSHAKE_RECORD: [u8; 2] = [22, 3];
 const ENCRYPTED_RECORD: [u8; 3] = [23, 3, 3];
 
 #[derive(Clone, Copy, PartialEq)]
@@ -25,6 +23,12 @@ enum Action {
     Hold,
     HangUp,
     StallHandshake,
+    /// Agrees to TLS, and hangs up when the handshake begins.
+    BreakHandshake,
+    /// Agrees to TLS, and then sends something else.
+    Babble,
+    /// Passes the request for TLS and its reply, and holds the handshake until the rule changes.
+    HoldHandshake,
     /// Hangs up when the client has completed its handshake.
     BreakLogin,
 }
@@ -42,13 +46,8 @@ fn only_if(applies: bool, action: Action) -> Action {
 struct Proxy {
     address: SocketAddr,
     rule: watch::Sender<Rule>,
-    connections: Mutex<Vec<Connection>>,
-}
-
-#[derive(Default)]
-struct Connection {
-    sent: Vec<u8>,
-    is_closed: bool,
+    /// What each connection has passed to the server.
+    connections: Mutex<Vec<Vec<u8>>>,
 }
 
 impl Proxy {
@@ -64,11 +63,8 @@ impl Proxy {
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let (proxy, number) = (Arc::clone(&shared), shared.opened());
-                proxy.connections().push(Connection::default());
-                tokio::spawn(async move {
-                    proxy.serve(number, client, target).await.unwrap_or(());
-                    proxy.connections()[number].is_closed = true;
-                });
+                proxy.connections().push(Vec::new());
+                tokio::spawn(async move { proxy.serve(number, client, target).await });
             }
         });
         proxy
@@ -82,12 +78,20 @@ impl Proxy {
         let rule = *released.await.map_err(io::Error::other)?;
         let action = decide(&rule);
 
-        if action == Action::StallHandshake {
-            client.write_all(b"S").await?;
-            client.read_to_end(&mut Vec::new()).await?;
-        }
-        if !matches!(action, Action::Pass | Action::BreakLogin) {
-            return Ok(());
+        match action {
+            Action::Pass | Action::BreakLogin | Action::HoldHandshake => {}
+            Action::Hold | Action::HangUp => return Ok(()),
+            Action::BreakHandshake => {
+                client.write_all(b"S").await?;
+                return client.read_exact(&mut [0; 5]).await.map(drop);
+            }
+            Action::StallHandshake | Action::Babble => {
+                client.write_all(b"S").await?;
+                if action == Action::Babble {
+                    client.write_all(b" and no TLS").await?;
+                }
+                return client.read_to_end(&mut Vec::new()).await.map(drop);
+            }
         }
 
         let (mut from_server, mut to_server) = TcpStream::connect(to).await?.into_split();
@@ -102,8 +106,12 @@ impl Proxy {
                 replies.abort();
                 break;
             }
+            if action == Action::HoldHandshake && bytes.starts_with(&HANDSHAKE_RECORD) {
+                let released = rules.wait_for(|rule| decide(rule) != action);
+                released.await.map_err(io::Error::other)?;
+            }
 
-            self.connections()[number].sent.extend(&bytes);
+            self.connections()[number].extend(&bytes);
             to_server.write_all(&bytes).await?;
             bytes.clear();
             bytes.reserve(4_096);
@@ -111,7 +119,7 @@ impl Proxy {
         Ok(())
     }
 
-    fn connections(&self) -> std::sync::MutexGuard<'_, Vec<Connection>> {
+    fn connections(&self) -> std::sync::MutexGuard<'_, Vec<Vec<u8>>> {
         self.connections.lock().unwrap()
     }
 
@@ -119,14 +127,10 @@ impl Proxy {
         self.connections().len()
     }
 
-    fn closed(&self) -> usize {
-        self.connections().iter().filter(|it| it.is_closed).count()
-    }
-
     /// The numbers of the connections on which the password was readable.
     fn leaks(&self) -> Vec<usize> {
         let all = self.connections();
-        let leaks = |number: &usize| all[*number].sent.windows(6).any(|part| part == b"s3cret");
+        let leaks = |number: &usize| all[*number].windows(6).any(|part| part == b"s3cret");
         (0..all.len()).filter(leaks).collect()
     }
 
@@ -141,6 +145,14 @@ impl Proxy {
 }
 
 const NONE: [usize; 0] = [];
+const REMEDY: &str = "sslmode=disable";
+
+/// Connects with a short timeout and tries a lock. Returns the text of a transient error.
+async fn try_lock(builder: Builder) -> Result<(), String> {
+    let locks = builder.connect_timeout(secs(2)).connect().await.unwrap();
+    let outcome = locks.lock("free").wait(ms(0)).run(async |_| ()).await;
+    outcome.map_err(|error| error.to_string())
+}
 
 fn password_server() -> Postgres {
     let server = tls_server();
@@ -160,30 +172,14 @@ async fn assert_encrypts(server: &Postgres, proxy: &Proxy, locks: &Locks) {
     second.release().await.unwrap();
 }
 
-/// A load balancer does this while it retries a server that is waking up.
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn one_late_connection_exposes_no_password() {
-    let server = password_server();
-    let rules: [Rule; 2] = [
-        |number, _| only_if(number == 0, Action::Hold),
-        |number, _| only_if(number == 0, Action::StallHandshake),
-    ];
-    for rule in rules {
-        let proxy = Proxy::start(&server, rule).await;
-        let locks = proxy.connect().await;
-        assert!(proxy.opened() <= 3);
-        assert_encrypts(&server, &proxy, &locks).await;
-    }
-}
-
-/// And this when it has run out of retries.
+/// A load balancer does this when it has run out of retries.
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn one_broken_connection_exposes_no_password() {
     let server = password_server();
-    let rules: [Rule; 2] = [
+    let rules: [Rule; 3] = [
         |number, _| only_if(number == 0, Action::HangUp),
+        |number, _| only_if(number == 0, Action::BreakHandshake),
         |number, _| only_if(number == 0, Action::BreakLogin),
     ];
     for rule in rules {
@@ -204,24 +200,6 @@ async fn a_path_that_breaks_every_encrypted_login_still_locks() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_path_that_hangs_up_on_tls_is_tested_and_reported_once() {
-    let server = password_server();
-    let proxy = Proxy::start(&server, |_, is_tls| only_if(is_tls, Action::HangUp)).await;
-    let locks = proxy.connect().await;
-    let _guards = crate::pool::hold(&locks, 5).await;
-
-    // Only the one greeting reaches the server without a password.
-    let passed = proxy
-        .connections()
-        .iter()
-        .filter(|it| !it.sent.is_empty())
-        .count();
-    assert_eq!(passed, proxy.leaks().len() + 1);
-    assert_eq!(locks.take_notices().len(), 1);
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
 async fn one_handshake_that_times_out_exposes_no_password() {
     let server = password_server();
     let rule: Rule = |number, _| only_if(number == 1, Action::StallHandshake);
@@ -229,24 +207,6 @@ async fn one_handshake_that_times_out_exposes_no_password() {
 
     let builder = proxy.builder("postgres").connect_timeout(secs(2));
     assert_encrypts(&server, &proxy, &builder.connect().await.unwrap()).await;
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_server_that_pauses_gets_no_password_in_plaintext() {
-    const HANDLES: usize = 10;
-    let server = password_server();
-    let proxy = Proxy::start(&server, HEALTHY).await;
-
-    server.pause();
-    let connect = |_| proxy.builder("postgres").connect();
-    let connecting: JoinSet<_> = (0..HANDLES).map(connect).collect();
-    assert!(eventually(secs(20), || proxy.opened() == 2 * HANDLES).await);
-    server.resume();
-
-    let handles = completes(connecting.join_all()).await;
-    assert!(proxy.opened() <= 3 * HANDLES);
-    assert_encrypts(&server, &proxy, handles[0].as_ref().unwrap()).await;
 }
 
 #[tokio::test]
@@ -278,125 +238,159 @@ async fn a_password_that_was_accepted_over_tls_is_not_sent_again() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_stall_is_proved_before_the_password_leaves_and_is_reported_once() {
+async fn a_handshake_that_fails_is_followed_by_plaintext() {
+    let server = password_server();
+    let proxy = Proxy::start(&server, |_, is_tls| only_if(is_tls, Action::Babble)).await;
+
+    let _guard = proxy.connect().await.lock("a").try_acquire().await.unwrap();
+    assert_eq!(proxy.leaks(), [1]);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_stalled_handshake_exposes_no_password_and_its_remedy_works() {
     let server = password_server();
     let proxy = Proxy::start(&server, STALLING).await;
-    let locks = proxy.connect().await;
 
-    // Two negotiations and the greeting precede the login, and none of them stays open.
-    assert_eq!(proxy.leaks(), [3]);
-    assert!(eventually(secs(20), || proxy.closed() >= 3).await);
+    let outcome = try_lock(proxy.builder("postgres")).await;
+    assert_eq!(proxy.leaks(), NONE);
+    let error = outcome.unwrap_err();
+    let cause = format!("{} agreed to TLS, but the handshake stalled", proxy.address);
+    for part in [
+        &cause,
+        REMEDY,
+        "the password and all statements unencrypted",
+    ] {
+        assert!(error.contains(part), "{error}");
+    }
 
-    let _guard = completes(locks.lock("a").acquire()).await.unwrap();
-    let request = |_| locks.lock("job").try_acquire();
-    let tries: JoinSet<_> = (0..1_000).map(request).collect();
-    let results = completes(tries.join_all()).await;
-    assert_eq!(results.iter().flatten().count(), 1);
-
-    let [notice] = <[String; 1]>::try_from(locks.take_notices()).unwrap();
-    assert!(notice.contains("sslmode=disable") && notice.contains("verify-full"));
+    let disabled = proxy.builder(&format!("postgres?{REMEDY}"));
+    try_lock(disabled).await.unwrap();
+    assert_eq!(proxy.leaks().len(), 1);
 }
 
+/// A server that is paused or restarts behind a proxy looks the same, so disabling TLS is not advised.
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_verdict_expires_without_a_login() {
+async fn silence_or_a_hang_up_exposes_no_password() {
     let server = password_server();
-    let proxy = Proxy::start(&server, STALLING).await;
-    let locks = proxy.connect().await;
-    let first = completes(locks.lock("a").acquire()).await.unwrap();
-    assert_eq!(encryption_of_locks(&server), PLAIN);
+    let check = async |rule: Rule, cause: &str| {
+        let proxy = Proxy::start(&server, rule).await;
+        let outcome = try_lock(proxy.builder("postgres")).await;
+        assert_eq!(proxy.leaks(), NONE);
 
-    let (next, leaks) = (proxy.opened(), proxy.leaks());
-    proxy.rule.send_replace(HEALTHY);
-    let was_retested = || proxy.connections().get(next).is_some_and(|it| it.is_closed);
-    assert!(eventually(secs(30), was_retested).await);
+        let error = outcome.unwrap_err();
+        assert!(error.contains(cause) && !error.contains(REMEDY), "{error}");
+    };
 
-    let _second = completes(locks.lock("b").acquire()).await.unwrap();
-    first.release().await.unwrap();
-    assert_eq!(encryption_of_locks(&server), TLS);
-    assert_eq!(proxy.leaks(), leaks);
+    let hung_up = "hung up during the TLS negotiation";
+    tokio::join!(
+        check(|_, is_tls| only_if(is_tls, Action::Hold), "timed out"),
+        check(|_, is_tls| only_if(is_tls, Action::HangUp), hung_up),
+        check(|_, is_tls| only_if(is_tls, Action::BreakHandshake), hung_up),
+    );
 }
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn the_test_of_a_path_counts_against_neither_a_wait_nor_the_connect_timeout() {
+async fn a_login_that_is_slow_after_its_handshake_is_not_blamed_on_tls() {
     let server = password_server();
-    // The greeting takes a second, so the verdict comes after about five.
-    server.sql("ALTER SYSTEM SET pre_auth_delay = 1").unwrap();
-    set_rules(&server, OPTIONAL);
+    let proxy = Proxy::start(&server, HEALTHY).await;
 
-    let proxy = Proxy::start(&server, |_, _| Action::HangUp).await;
-    let builder = proxy.builder("postgres").connect_timeout(secs(3));
-    let locks = builder.connect().await.unwrap();
-
-    proxy
-        .rule
-        .send_replace(|_, is_tls| only_if(is_tls, Action::Hold));
-    let guard = locks.lock("a").wait(secs(3)).acquire().await.unwrap();
-    assert!(guard.is_held());
+    let slow = proxy.builder("postgres?options=-c%20post_auth_delay%3D10");
+    let error = try_lock(slow).await.unwrap_err();
+    assert!(
+        error.contains("timed out") && !error.contains("TLS") && !error.contains(REMEDY),
+        "{error}"
+    );
+    assert_eq!(proxy.leaks(), NONE);
 }
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn the_login_that_follows_a_stall_is_excused_too() {
-    let server = password_server();
-    let proxy = Proxy::start(&server, STALLING).await;
-    let builder = proxy.builder("postgres?options=-c%20post_auth_delay%3D3");
-
-    let began = Instant::now();
-    let (_locks, excused) = connect_within(builder, secs(60)).await.unwrap().unwrap();
-    let counted = began.elapsed().saturating_sub(excused);
-    assert!(counted < secs(3), "{counted:?}");
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_server_that_refuses_plaintext_is_awaited() {
+async fn plaintext_is_not_advised_if_the_url_or_the_server_rules_it_out() {
     let server = tls_server();
     set_rules(&server, REQUIRED);
-    let proxy = Proxy::start(&server, |_, is_tls| only_if(is_tls, Action::Hold)).await;
-
-    let recover = async {
-        assert!(eventually(secs(20), || proxy.closed() == 1).await);
-        assert!(!eventually(ms(1_500), || proxy.opened() > 2).await);
-        proxy.rule.send_replace(HEALTHY);
+    let proxy = Proxy::start(&server, STALLING).await;
+    let check = async |query: &str| {
+        let builder = proxy.builder(&format!("postgres?{query}"));
+        let error = try_lock(builder).await.unwrap_err();
+        assert!(
+            error.contains("timed out") && !error.contains(REMEDY),
+            "{error}"
+        );
     };
-    let (locks, ()) = tokio::join!(proxy.connect(), recover);
-    assert_encrypts(&server, &proxy, &locks).await;
+
+    let root = server.folder().join("ca.crt");
+    let verified = format!("sslmode=verify-ca&sslrootcert={}", root.display());
+    tokio::join!(check("sslmode=allow"), check(&verified));
+    assert_eq!(proxy.leaks(), NONE);
 }
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn the_greeting_leaves_a_trusted_role_its_only_slot() {
-    for (server, expected) in [(server(), PLAIN), (tls_server(), TLS)] {
-        server.sql("ALTER USER app CONNECTION LIMIT 1").unwrap();
-        set_rules(&server, "host all app all trust");
-        let proxy = Proxy::start(&server, |number, _| only_if(number == 0, Action::Hold)).await;
+async fn a_slow_reply_or_handshake_is_awaited_on_one_connection() {
+    let server = password_server();
+    let rules: [Rule; 2] = [
+        |_, is_tls| only_if(is_tls, Action::Hold),
+        |_, is_tls| only_if(is_tls, Action::HoldHandshake),
+    ];
+    for rule in rules {
+        let proxy = Proxy::start(&server, rule).await;
+        let recover = async {
+            assert!(!eventually(secs(2), || proxy.opened() > 1).await);
+            proxy.rule.send_replace(HEALTHY);
+            Instant::now()
+        };
+        let connect = async { (proxy.connect().await, Instant::now()) };
 
-        let _guard = proxy.connect().await.lock("a").try_acquire().await.unwrap();
-        assert_eq!(encryption_of_locks(&server), expected);
-        assert!(!server.log().contains("too many"), "{}", server.log());
+        let ((locks, connected), recovered) = tokio::join!(connect, recover);
+        assert!(connected >= recovered, "the login was not held");
+        assert_encrypts(&server, &proxy, &locks).await;
     }
 }
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn the_greeting_becomes_the_login_if_the_server_has_no_tls() {
-    let server = server();
-    set_rules(&server, OPTIONAL);
-    let proxy = Proxy::start(&server, |_, _| Action::Hold).await;
-
-    // As at a load balancer that has one place.
-    let admit_in_turn = async {
-        assert!(eventually(secs(20), || proxy.opened() == 2).await);
-        proxy
-            .rule
-            .send_replace(|number, _| only_if(number > 0, Action::Hold));
-        assert!(eventually(secs(20), || proxy.closed() == 1).await);
-        proxy.rule.send_replace(HEALTHY);
+async fn a_wait_ends_on_time_and_names_only_a_stall_of_the_latest_login() {
+    let server = password_server();
+    let proxy = Proxy::start(&server, STALLING).await;
+    let builder = proxy.builder("postgres").connect_timeout(secs(4));
+    let locks = builder.connect().await.unwrap();
+    let wait = async |name| {
+        let began = Instant::now();
+        let error = locks.lock(name).wait(ms(300)).acquire().await.unwrap_err();
+        assert!(began.elapsed() < secs(2), "{:?}", began.elapsed());
+        assert!(error.is_unreachable(), "{error}");
+        error.to_string()
     };
-    let (locks, ()) = tokio::join!(proxy.connect(), admit_in_turn);
 
-    let _guard = locks.lock("a").try_acquire().await.unwrap();
-    assert_eq!(proxy.leaks(), [1]);
+    let error = wait("a").await;
+    assert!(error.contains(REMEDY), "{error}");
+
+    // The try ends after the wait's login, since it begins later and has the same timeout.
+    proxy.rule.send_replace(|_, _| Action::Hold);
+    locks.lock("b").try_acquire().await.unwrap_err();
+    let error = wait("c").await;
+    assert!(!error.contains(REMEDY), "{error}");
+    assert_eq!(proxy.leaks(), NONE);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_host_that_stalls_is_passed_over_or_named() {
+    let server = password_server();
+    let stalling = Proxy::start(&server, STALLING).await;
+    let other = Proxy::start(&server, HEALTHY).await;
+    let hosts = format!("{},{}", stalling.address, other.address);
+    let builder = || Locks::builder(format!("postgres://app:s3cret@{hosts}/postgres"));
+
+    let locks = completes(builder().connect_timeout(secs(60)).connect()).await;
+    assert_encrypts(&server, &other, &locks.unwrap()).await;
+
+    other.rule.send_replace(|_, _| Action::HangUp);
+    let error = try_lock(builder()).await.unwrap_err();
+    let cause = format!("{} agreed to TLS", stalling.address);
+    assert!(error.contains(&cause), "{error}");
+    assert_eq!(stalling.leaks(), NONE);
 }

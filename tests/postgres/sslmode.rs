@@ -5,15 +5,9 @@ use crate::support::{completes, eventually, ms, secs};
 use quorumlock::postgres::{Builder, Locks};
 use quorumlock_masters::{PgBouncer, Postgres, Rule};
 use std::fs;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 pub(crate) const TLS: &str = "ssl=t";
@@ -236,23 +230,20 @@ async fn prefer_uses_plaintext_only_with_a_key_that_rustls_lacks() {
     .await;
 }
 
-/// Over this distance a plaintext login fits the limits with time to spare, and one over TLS does not.
+/// Over this distance each step of a login fits the connect timeout, and their sum does not.
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn tls_counts_against_neither_the_connect_timeout_nor_a_wait() {
-    const ROUND_TRIP: Duration = ms(500);
+async fn each_step_of_optional_tls_has_its_own_connect_timeout() {
+    const ROUND_TRIP: Duration = ms(750);
     let server = tls_server();
 
     let check = async |key: i64, user: &str| {
         let (relay, url) = relay_to(&server);
         let builder = Locks::builder(url.replace("postgres@", user)).keep_idle(Duration::ZERO);
-        let locks = builder.connect_timeout(ROUND_TRIP * 3).connect().await;
+        let locks = builder.connect_timeout(secs(2)).connect().await;
 
-        // One round trip is for the login, two prepare the session, and one takes the lock.
-        // With its grace period, the wait lasts for six.
         relay.answers(Rule::Delay(ROUND_TRIP));
-        let request = locks.unwrap().lock(key).wait(ROUND_TRIP * 11 / 2);
-        (request.acquire().await.unwrap(), relay)
+        (locks.unwrap().lock(key).try_acquire().await.unwrap(), relay)
     };
     set_rules(&server, "hostnossl all app all trust");
     let _guards = tokio::join!(check(1, "postgres@"), check(2, "app@"));
@@ -271,260 +262,11 @@ async fn a_server_that_was_silent_at_first_is_reached_over_tls() {
 
     let builder = Locks::builder(url).connect_timeout(secs(2));
     let locks = completes(builder.connect()).await.unwrap();
-    // One for TLS, and one in plaintext beside it. Neither is tried again.
-    assert!(relay.connections().total <= 2);
+    assert_eq!(relay.connections().total, 1);
 
     relay.answers(Rule::Pass);
     let _guard = completes(locks.lock("a").acquire()).await.unwrap();
     assert_eq!(encryption_of_locks(&server), TLS);
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_slow_server_without_tls_sees_one_login_for_each_session() {
-    let server = server();
-    set_rules(&server, "host all app all trust");
-    let backends = "SELECT pid FROM pg_stat_activity WHERE usename = 'app'";
-    let backends = || server.sql(backends).unwrap();
-    let (relay, url) = relay_to(&server);
-    let url = url.replace("postgres@", "app@");
-
-    // The refusal of TLS arrives only when the greeting has taken a slot.
-    relay.answers(Rule::Hold);
-    let connecting = tokio::spawn(Locks::builder(url).connect_timeout(secs(30)).connect());
-    assert!(eventually(secs(20), || !backends().is_empty()).await);
-    let first = backends();
-    relay.answers(Rule::Pass);
-    let locks = completes(connecting).await.unwrap().unwrap();
-    let _guard = completes(locks.lock("a").acquire()).await.unwrap();
-    assert_eq!(backends(), first);
-
-    // This server has responded, so no later login tests the path.
-    let before = relay.connections().total;
-    let opened = || relay.connections().total - before;
-    relay.answers(Rule::Hold);
-    let watch = async {
-        assert!(eventually(secs(20), || opened() > 0).await);
-        assert!(!eventually(secs(1), || opened() > 1).await);
-        relay.answers(Rule::Pass);
-    };
-    let (guard, ()) = tokio::join!(locks.lock("b").wait(secs(30)).acquire(), watch);
-    drop(guard.unwrap());
-}
-
-/// Passes plaintext to `server`. To a request for TLS it sends `reply` and nothing more, or else hangs up.
-///
-/// Returns its port, and the number of requests that it has left open.
-async fn break_tls(server: &Postgres, reply: Option<&'static str>) -> (u16, Arc<AtomicUsize>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (port, target) = (listener.local_addr().unwrap().port(), server.address());
-    let requests = Arc::new(AtomicUsize::new(0));
-
-    let serve = move |mut client: TcpStream, requests: Arc<AtomicUsize>| async move {
-        let length = client.read_u32().await?;
-        if length != 8 {
-            let mut backend = TcpStream::connect(target).await?;
-            backend.write_u32(length).await?;
-            copy_bidirectional(&mut client, &mut backend).await?;
-        } else if let Some(reply) = reply {
-            requests.fetch_add(1, Ordering::Relaxed);
-            client.write_all(reply.as_bytes()).await?;
-            client.read_to_end(&mut Vec::new()).await?;
-        }
-        std::io::Result::Ok(())
-    };
-    let counter = Arc::clone(&requests);
-    tokio::spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(serve(client, Arc::clone(&counter)));
-        }
-    });
-    (port, requests)
-}
-
-/// Fails if the first login waits for the connect timeout.
-async fn connect_promptly(url: String) -> Result<Locks, quorumlock::Error> {
-    completes(Locks::builder(url).connect_timeout(secs(600)).connect()).await
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_proxy_that_breaks_tls_still_passes_plaintext() {
-    let server = server();
-    set_rules(&server, OPTIONAL);
-
-    // It hangs up, ignores the request, or stalls or babbles in the handshake.
-    for reply in [None, Some(""), Some("S"), Some("S and no TLS")] {
-        let (port, requests) = break_tls(&server, reply).await;
-        let url = |login| format!("postgres://{login}@127.0.0.1:{port}/postgres");
-        let locks = connect_promptly(url(APP)).await.unwrap();
-        let _guard = completes(locks.lock("a").acquire()).await.unwrap();
-
-        // This needs a new connection, which begins in plaintext after two negotiations have stalled.
-        drop(completes(locks.lock("b").acquire()).await.unwrap());
-        if matches!(reply, Some("" | "S")) {
-            assert_eq!(requests.load(Ordering::Relaxed), 2);
-        }
-
-        let error = connect_promptly(url(WRONG)).await.unwrap_err();
-        assert!(error.to_string().contains(BAD_PASSWORD), "{error}");
-
-        let elsewhere = url(APP).replace("/postgres", "/missing");
-        let error = connect_promptly(elsewhere).await.unwrap_err();
-        assert!(error.to_string().contains("3D000"), "{error}");
-    }
-}
-
-/// Forwards each connection to the address that `route` gives on its arrival, and returns a URL.
-///
-/// A connection queues for one of `places`, as it does at a load balancer with a connection limit.
-async fn balance(
-    places: Arc<Semaphore>,
-    route: impl Fn() -> SocketAddr + Send + 'static,
-) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            let (places, target) = (Arc::clone(&places), route());
-            tokio::spawn(async move {
-                let _place = places.acquire().await.unwrap();
-                copy_bidirectional(&mut client, &mut TcpStream::connect(target).await?).await
-            });
-        }
-    });
-    format!("postgres://postgres@{address}/postgres")
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_login_that_queued_at_a_proxy_needs_only_one_place() {
-    for (server, expected) in [(server(), PLAIN), (tls_server(), TLS)] {
-        let places = Arc::new(Semaphore::new(0));
-        let arrivals = Arc::new(AtomicUsize::new(0));
-        let (counter, target) = (Arc::clone(&arrivals), server.address());
-        let route = move || {
-            counter.fetch_add(1, Ordering::Relaxed);
-            target
-        };
-        let url = balance(Arc::clone(&places), route).await;
-
-        // A place becomes free once the greeting has joined the queue too.
-        let connecting = tokio::spawn(connect_promptly(url));
-        assert!(eventually(secs(20), || arrivals.load(Ordering::Relaxed) == 2).await);
-        places.add_permits(1);
-
-        let locks = connecting.await.unwrap().unwrap();
-        let _guard = completes(locks.lock("a").acquire()).await.unwrap();
-        assert_eq!(encryption_of_locks(&server), expected);
-    }
-}
-
-/// Forwards one connection at a time to `port`, and hangs up on the others. Returns its address.
-///
-/// A plaintext connection keeps its place for a moment after its end, as before a distant server.
-async fn admit_only_one(port: u16) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-
-    let forward = async move |client: &mut TcpStream| {
-        let length = client.read_u32().await?;
-        let mut backend = TcpStream::connect(("127.0.0.1", port)).await?;
-        backend.write_u32(length).await?;
-
-        let (mut from_client, mut to_client) = client.split();
-        let (mut from_server, mut to_server) = backend.split();
-        tokio::select! {
-            _ = tokio::io::copy(&mut from_client, &mut to_server) => {}
-            _ = tokio::io::copy(&mut from_server, &mut to_client) => {}
-        }
-        if length != 8 {
-            tokio::time::sleep(ms(50)).await;
-        }
-        std::io::Result::Ok(())
-    };
-    let refuse = async |listener: &TcpListener| while listener.accept().await.is_ok() {};
-
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            tokio::select! {
-                biased;
-                _ = forward(&mut client) => {}
-                () = refuse(&listener) => {}
-            }
-        }
-    });
-    address
-}
-
-async fn locks_through_one_place(reply: Option<&'static str>) {
-    let server = server();
-    set_rules(&server, OPTIONAL);
-    let (port, _) = break_tls(&server, reply).await;
-
-    let url = format!("postgres://{APP}@{}/postgres", admit_only_one(port).await);
-    let builder = Locks::builder(url).connect_timeout(secs(2));
-    let locks = completes(builder.connect()).await.unwrap();
-    let _guard = completes(locks.lock("a").acquire()).await.unwrap();
-    assert_eq!(encryption_of_locks(&server), PLAIN);
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_path_that_stalls_tls_needs_only_one_place() {
-    locks_through_one_place(Some("S")).await;
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_path_that_hangs_up_on_tls_needs_only_one_place() {
-    locks_through_one_place(None).await;
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_path_that_begins_to_stall_tls_is_detected() {
-    let server = tls_server();
-    let (port, requests) = break_tls(&server, Some("S")).await;
-    let (healthy, stalling) = (server.address(), SocketAddr::from(([127, 0, 0, 1], port)));
-    let has_moved = Arc::new(AtomicBool::new(false));
-    let switch = Arc::clone(&has_moved);
-    let route = move || match switch.load(Ordering::Relaxed) {
-        true => stalling,
-        false => healthy,
-    };
-    let url = balance(Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)), route).await;
-
-    let builder = Locks::builder(url).connect_timeout(secs(2));
-    let locks = completes(builder.connect()).await.unwrap();
-    let mut guards = vec![completes(locks.lock("a").acquire()).await.unwrap()];
-    assert_eq!(encryption_of_locks(&server), TLS);
-    has_moved.store(true, Ordering::Relaxed);
-
-    // Each lock needs a new connection. Soon one of them begins in plaintext.
-    for key in 0..8_i64 {
-        let before = requests.load(Ordering::Relaxed);
-        guards.push(completes(locks.lock(key).acquire()).await.unwrap());
-        if before > 0 && requests.load(Ordering::Relaxed) == before {
-            return;
-        }
-    }
-    panic!("every login waited for the handshake");
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn tls_on_one_host_says_nothing_about_the_path_to_another() {
-    // The first host negotiates TLS, but lacks the database.
-    let (other, server) = (tls_server(), Postgres::start());
-    server.sql("CREATE DATABASE jobs").unwrap();
-    let (port, _) = break_tls(&server, Some("")).await;
-
-    let hosts = format!("{},127.0.0.1:{port}", other.address());
-    let locks = connect_promptly(format!("postgres://postgres@{hosts}/jobs")).await;
-    let _guard = completes(locks.unwrap().lock("a").acquire()).await.unwrap();
-    assert_eq!(encryption_of_locks(&server), PLAIN);
 }
 
 #[tokio::test]

@@ -15,7 +15,6 @@ use crate::postgres::state::LockState;
 use crate::quorum::{Drift, Fence, Hold, Lease, Moment};
 use crate::sys::{clock, lock, random};
 use crate::telemetry::HoldTrace;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -107,12 +106,14 @@ impl Acquisition<'_> {
 
     async fn checkout(&self, blocking: bool) -> Result<(Arc<Session>, bool), Fault> {
         // Time that is lost from here on is lost to other requests, or to the server.
-        let timed_out = match self.is_late() {
-            true => late_request,
-            false => || Fault::new(FaultKind::Timeout),
+        let is_late = self.is_late();
+        let timed_out = || match self.pool.latest_stall() {
+            _ if is_late => late_request(),
+            Some(stall) => stall.followed_by("the next login outlasted the wait"),
+            None => Fault::new(FaultKind::Timeout),
         };
 
-        let checkout = pin!(async {
+        let checkout = async {
             if !blocking {
                 self.pool.cleaned_up(self.key.id).await;
             }
@@ -122,11 +123,10 @@ impl Acquisition<'_> {
                 return Err(timed_out());
             }
             self.pool.checkout(slot).await
-        });
-        let limit = self.time_limit().saturating_add(GRACE);
-        let result = self.pool.await_login(self.began, limit, checkout).await;
+        };
+        let result = timeout(self.time_left_with_grace(), checkout).await;
         let result =
-            result.unwrap_or_else(|| Err(self.pool.awaited_provider().unwrap_or_else(timed_out)));
+            result.unwrap_or_else(|_| Err(self.pool.awaited_provider().unwrap_or_else(timed_out)));
 
         // A stated limit refuses the request itself. A default one gives way, until the server refuses.
         result.map_err(|fault| {

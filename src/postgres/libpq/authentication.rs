@@ -1,7 +1,4 @@
-//! Watches a login's stream, because the driver can neither stop before the password nor tell whether
-//! the server accepted it.
-//!
-//! Invariant: while the password is withheld, nothing is written once the server has replied.
+//! Watches a login's stream, because the driver does not tell whether the server accepted the password.
 
 use crate::sys::lock;
 use std::io;
@@ -20,9 +17,6 @@ pub(super) struct Authentication(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    withholds_password: bool,
-    has_reply: bool,
-    has_withheld: bool,
     /// How many bytes of [`ACCEPTED`] have arrived.
     matched: usize,
 }
@@ -33,16 +27,6 @@ impl Authentication {
         Watched { stream, state }
     }
 
-    /// While this is set, the login fails instead of sending anything after its startup message.
-    pub(super) fn withhold_password(&self, withholds: bool) {
-        lock(&self.0).withholds_password = withholds;
-    }
-
-    /// Whether the server has asked for a password that was withheld.
-    pub(super) fn has_withheld(&self) -> bool {
-        lock(&self.0).has_withheld
-    }
-
     pub(super) fn is_accepted(&self) -> bool {
         lock(&self.0).matched == ACCEPTED.len()
     }
@@ -50,21 +34,12 @@ impl Authentication {
 
 impl State {
     fn handle_received(&mut self, bytes: &[u8]) {
-        self.has_reply |= !bytes.is_empty();
         for byte in bytes {
             self.matched = match ACCEPTED.get(self.matched) {
                 None => return,
                 Some(expected) if expected == byte => self.matched + 1,
                 Some(_) => usize::from(*byte == ACCEPTED[0]),
             };
-        }
-    }
-
-    fn check_write(&mut self) -> io::Result<()> {
-        self.has_withheld |= self.withholds_password && self.has_reply;
-        match self.has_withheld {
-            true => Err(io::Error::other("the password was withheld")),
-            false => Ok(()),
         }
     }
 }
@@ -99,7 +74,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        lock(&self.state).check_write()?;
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 

@@ -4,7 +4,6 @@ use super::config::password_from_file;
 use super::credentials::Rotation;
 use super::login::Login;
 use super::optional_tls::OptionalTls;
-use super::paths::Retest;
 use super::pooler::{self, Verdict};
 use super::recovery::RecoveryQuery;
 use super::transport::{Handshake, Target, first_success};
@@ -112,33 +111,6 @@ impl Connector {
                     .cancel(token, socket, &target.name)
                     .await
             }
-        }
-    }
-
-    /// How much TLS that the URL does not require has delayed logins since `began`.
-    pub(crate) fn tls_delay(&self, began: Moment) -> Duration {
-        let tls = self.optional_tls.as_ref();
-        tls.map_or(Duration::ZERO, |tls| tls.delay_since(began))
-    }
-
-    /// Whether logins to `target` begin in plaintext, because its path stalls TLS.
-    pub(crate) fn stalls_tls(&self, target: &Target) -> bool {
-        let tls = self.optional_tls.as_ref();
-        tls.is_some_and(|tls| tls.paths.stalls(target))
-    }
-
-    /// Tests a stalling path again if that is due. No login waits for the outcome.
-    pub(crate) async fn retest_path(self: Arc<Self>) {
-        if let Some(tls) = &self.optional_tls
-            && let Some(Retest { target, limit }) = tls.paths.poll_retest(clock::now())
-        {
-            let login = Login {
-                target,
-                config: self.config.clone(),
-                worker: &self.worker,
-                timeout: self.timeout(),
-            };
-            Box::pin(tls.retest(&login, limit)).await;
         }
     }
 

@@ -6,16 +6,13 @@ pub(super) mod config;
 pub(super) mod connect;
 pub(super) mod conninfo;
 pub(super) mod credentials;
-mod greeting;
 mod login;
 mod negotiation;
 pub(super) mod optional_tls;
-mod paths;
 mod pooler;
 pub(super) mod recovery;
 #[cfg(feature = "tls")]
 pub(super) mod revocation;
-mod stall;
 #[cfg(feature = "tls")]
 pub(super) mod tls;
 pub(super) mod transport;

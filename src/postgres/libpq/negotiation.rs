@@ -8,7 +8,6 @@ use super::transport::Socket;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, from_postgres, with_timeout};
 use crate::sys::clock;
-use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Config, NoTls};
@@ -17,18 +16,12 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 /// The protocol's `SSLRequest`: its length, and the code 1234.5679.
 const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
-pub(super) type Negotiated = Result<Opened<close_notify::Stream>, Failure>;
-
 /// Why there is no session over TLS.
 pub(super) enum Failure {
     /// The connection can still be used in plaintext.
     NotOffered(Opened),
-    /// The request timed out.
-    Silent,
-    /// The handshake timed out.
+    /// The server agreed to TLS, but the handshake timed out.
     Stalled,
-    /// The peer hung up during the negotiation.
-    Broken(Fault),
     Handshake(Fault),
     Login(Fault),
     /// It is no reason to try plaintext.
@@ -47,34 +40,33 @@ impl Failure {
         }
     }
 
-    fn of_step(fault: Fault, on_timeout: Self) -> Self {
+    /// A hang-up is no refusal: a proxy also hangs up while its server restarts, or to end a stall.
+    fn of_negotiation(fault: Fault) -> Self {
         match fault.kind() {
-            FaultKind::Timeout => on_timeout,
-            FaultKind::ConnectionLost => Self::Broken(fault),
+            FaultKind::ConnectionLost => {
+                Self::Unrelated(fault.explained("the peer hung up during the TLS negotiation"))
+            }
             _ => Self::classify(fault, Self::Handshake),
         }
     }
 }
 
-/// Each step has `limit`, and the handshake two round trips more. `on_reply` gets their duration.
+/// Each step has the time that is left in `opened`, and the handshake two round trips more.
 pub(super) async fn negotiate(
     connector: &MakeRustlsConnect,
     login: &Login<'_>,
     mut opened: Opened,
-    limit: Duration,
-    on_reply: impl FnOnce(Duration),
-) -> Negotiated {
+) -> Result<Opened<close_notify::Stream>, Failure> {
+    // A timeout here says nothing about TLS: a paused server or a full proxy is just as silent.
+    let limit = opened.time_left;
     let began = clock::now();
     let reply = with_timeout(limit, request_tls(&mut opened.stream)).await;
-    let is_offered = reply.map_err(|fault| Failure::of_step(fault, Failure::Silent))?;
-
-    // The limit may allow for only one round trip, and a handshake takes up to two.
-    let round_trips = clock::now().since(began).saturating_mul(2);
-    on_reply(round_trips);
-    if !is_offered {
+    if !reply.map_err(Failure::of_negotiation)? {
         return Err(Failure::NotOffered(opened));
     }
 
+    // The limit may allow for only one round trip, and a handshake takes up to two.
+    let round_trips = clock::now().since(began).saturating_mul(2);
     let host = &login.target.name;
     let Ok(tls) = MakeTlsConnect::<Socket>::make_tls_connect(&mut connector.clone(), host);
     let socket = opened.stream;
@@ -88,7 +80,8 @@ pub(super) async fn negotiate(
             duplicate: opened.duplicate,
             time_left: opened.time_left,
         }),
-        Err(fault) => Err(Failure::of_step(fault, Failure::Stalled)),
+        Err(fault) if fault.kind() == FaultKind::Timeout => Err(Failure::Stalled),
+        Err(fault) => Err(Failure::of_negotiation(fault)),
     }
 }
 

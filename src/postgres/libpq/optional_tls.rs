@@ -2,30 +2,20 @@
 //!
 //! Invariants:
 //! 1. Plaintext follows a refusal of TLS, of the handshake or of the authentication, as in libpq. It also
-//!    follows an error of the client, such as a missing password, a second broken login, and a
-//!    [test of the path](super::stall).
-//! 2. A password that the server has accepted over TLS is not sent again.
-//! 3. The time spent on TLS counts against no timeout. It is excused only once the server has
-//!    answered, so a silent server fails as early as without TLS.
-//! 4. Logins begin in plaintext while a path stalls TLS or hangs up on it.
+//!    follows an error of the client, such as a missing password, and a second broken login.
+//! 2. Plaintext never follows a timeout, or a hang-up during the negotiation.
+//! 3. A password that the server has accepted over TLS is not sent again.
 
 use super::authentication::Authentication;
 use super::close_notify;
-use super::greeting::Greeting;
 use super::login::{Login, Opened, is_refusal, may_require_tls};
 use super::negotiation::{Failure, negotiate, request_tls};
-use super::paths::Paths;
-use super::stall::negotiate_or_test;
-use super::transport::{Connection, Handshake, Socket};
+use super::transport::{Connection, Handshake, Socket, Target};
 use crate::master::{Fault, FaultKind, Reason};
 use crate::postgres::fault::from_postgres;
 use crate::postgres::session::Session;
-use crate::quorum::Moment;
-use crate::sys::{clock, lock};
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use std::sync::Mutex;
-use std::time::Duration;
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::tls::{TlsConnect, TlsStream};
 use tokio_postgres::{CancelToken, Client, Config};
@@ -39,11 +29,8 @@ pub(crate) enum Preference {
 }
 
 pub(crate) struct OptionalTls {
-    pub(super) connector: MakeRustlsConnect,
+    connector: MakeRustlsConnect,
     preference: Preference,
-    /// When a login last reported the time that TLS has cost it, and that time.
-    delay: Mutex<(Moment, Duration)>,
-    pub(super) paths: Paths,
 }
 
 impl OptionalTls {
@@ -55,71 +42,34 @@ impl OptionalTls {
         Self {
             connector,
             preference,
-            delay: Mutex::new((Moment::ZERO, Duration::ZERO)),
-            paths: Paths::default(),
         }
-    }
-
-    /// How much TLS has delayed the logins that made progress since `began`.
-    pub(super) fn delay_since(&self, began: Moment) -> Duration {
-        match *lock(&self.delay) {
-            (reported, delay) if reported >= began => delay,
-            _ => Duration::ZERO,
-        }
-    }
-
-    /// Excuses the time since `began`. Of overlapping logins, the slowest counts.
-    pub(super) fn excuse(&self, began: Moment) {
-        let now = clock::now();
-        let mut latest = lock(&self.delay);
-        let (reported, delay) = *latest;
-        let overlapping = (reported >= began).then_some(delay);
-        *latest = (now, now.since(began).max(overlapping.unwrap_or_default()));
     }
 
     pub(super) async fn log_in(&self, login: &Login<'_>) -> Result<Session, Fault> {
         match self.preference {
-            Preference::Tls if !self.paths.stalls(&login.target) => self.tls_first(login).await,
-            Preference::Tls | Preference::Plaintext => self.plaintext_first(login).await,
+            Preference::Tls => self.tls_first(login).await,
+            Preference::Plaintext => self.plaintext_first(login).await,
         }
     }
 
     async fn tls_first(&self, login: &Login<'_>) -> Result<Session, Fault> {
-        let began = clock::now();
         let mut outcome = self.over_tls(login).await;
 
         // One broken connection is no evidence against TLS, and the server may have accepted the password.
         if matches!(&outcome, Err(Failure::Login(fault)) if is_broken(fault)) {
             outcome = self.over_tls(login).await;
-            self.excuse(began);
         }
 
         let failure = match outcome {
             Ok(session) => return Ok(session),
             Err(Failure::NotOffered(opened)) => return login.in_plaintext(opened).await,
             Err(Failure::Unrelated(fault)) => return Err(fault),
-            Err(Failure::Silent) => return Err(Fault::new(FaultKind::Timeout)),
+            Err(Failure::Stalled) => return Err(stalled(login).because(Reason::StalledTls)),
             Err(failure) => failure,
         };
 
-        self.excuse(began);
         let session = login.in_plaintext(login.open().await?).await;
-        let session = match session {
-            Ok(session) => session,
-            Err(in_plaintext) => return Err(explain(failure, in_plaintext)),
-        };
-
-        match failure {
-            // On a distant server, a short wait needs all of its time to prepare the session.
-            Failure::Stalled => self.excuse(began),
-            // Only now is it a verdict, since a proxy also hangs up while its server restarts.
-            Failure::Broken(_) => {
-                self.paths
-                    .handle_stall(&login.target, login.timeout, clock::now())
-            }
-            _ => {}
-        }
-        Ok(session)
+        session.map_err(|in_plaintext| explain(login, failure, in_plaintext))
     }
 
     async fn plaintext_first(&self, login: &Login<'_>) -> Result<Session, Fault> {
@@ -129,36 +79,13 @@ impl OptionalTls {
         };
 
         let session = self.over_tls(login).await;
-        session.map_err(|failure| explain(failure, refusal))
+        session.map_err(|failure| explain(login, failure, refusal))
     }
 
-    /// Logs in over TLS, or completes the greeting if the server turns out to have none.
     async fn over_tls(&self, login: &Login<'_>) -> Result<Session, Failure> {
         let opened = login.open().await.map_err(Failure::Unrelated)?;
-        let began = clock::now();
-        let mut greeting = Greeting::new(login);
-
-        let outcome = negotiate_or_test(self, login, opened, &mut greeting).await;
-        if matches!(outcome, Err(Failure::NotOffered(_))) && greeting.is_open() {
-            // A proxy may have only one place for both connections.
-            drop(outcome);
-            let session = greeting.finish().await;
-            self.excuse(began);
-            return session.map_err(Failure::Unrelated);
-        }
-        greeting.close().await;
-
-        let encrypted = outcome?;
-        self.excuse(began);
+        let encrypted = negotiate(&self.connector, login, opened).await?;
         log_in_encrypted(login, encrypted).await
-    }
-
-    /// Negotiates and hangs up, to see whether a path still stalls.
-    pub(super) async fn retest(&self, login: &Login<'_>, limit: Duration) {
-        if let Ok(opened) = login.open().await {
-            let outcome = negotiate(&self.connector, login, opened, limit, drop).await;
-            self.paths.handle_outcome(&login.target, &outcome);
-        }
     }
 
     /// Cancels the statement of a session that [`log_in`](Self::log_in) has encrypted.
@@ -230,6 +157,13 @@ fn is_broken(fault: &Fault) -> bool {
     matches!(fault.kind(), ConnectionLost | Terminated | Unreachable)
 }
 
+/// It names the host, since the error's address is the whole list.
+fn stalled(login: &Login<'_>) -> Fault {
+    let Target { name, port, .. } = &login.target;
+    let detail = format!("{name}:{port} agreed to TLS, but the handshake stalled");
+    Fault::with_detail(FaultKind::Timeout, detail)
+}
+
 fn lacks_rule(fault: &Fault) -> bool {
     Reason::of(fault) == Some(Reason::NoHbaRule)
 }
@@ -237,18 +171,17 @@ fn lacks_rule(fault: &Fault) -> bool {
 /// Of two failed logins, picks the fault that the user has to act on.
 ///
 /// If the server accepts only one kind of connection, that is the fault of this kind.
-fn explain(over_tls: Failure, in_plaintext: Fault) -> Fault {
+fn explain(login: &Login<'_>, over_tls: Failure, in_plaintext: Fault) -> Fault {
     if !may_require_tls(&in_plaintext) {
         return in_plaintext;
     }
 
     match over_tls {
-        Failure::NotOffered(_) | Failure::Stalled => in_plaintext,
+        Failure::NotOffered(_) => in_plaintext,
         Failure::Login(fault) if lacks_rule(&fault) && !lacks_rule(&in_plaintext) => in_plaintext,
         Failure::Login(fault) | Failure::Unrelated(fault) => fault,
-        // A refusal would end every wait, which a broken connection must not.
-        Failure::Broken(fault) => fault,
-        Failure::Silent => Fault::new(FaultKind::Timeout),
+        // The server has refused plaintext, so this lacks the reason whose hint is `sslmode=disable`.
+        Failure::Stalled => stalled(login),
         Failure::Handshake(fault) => {
             in_plaintext.followed_by(&format!("the TLS handshake failed too: {fault}"))
         }

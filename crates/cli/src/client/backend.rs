@@ -92,15 +92,14 @@ pub(crate) fn ttl_of(guard: &Guard, asked: Duration) -> Duration {
 async fn postgres(url: &str, settings: &Settings, waiting: &Waiting) -> Result<Locks, Failure> {
     // The wait bounds only this first connection; later ones use the connect timeout.
     let bound = waiting.bound().unwrap_or(Duration::MAX);
-    let connecting = quorumlock::__private::connect_within(server(url, settings)?, bound);
-    let Some((locks, tls_delay)) = connecting.await? else {
+    let connecting = tokio::time::timeout(bound, server(url, settings)?.connect());
+    let Ok(connected) = connecting.await else {
         let waited = crate::output::durations::show(bound);
         let message = format!("the PostgreSQL server could not be reached within {waited}");
         return Err(Failure::new("unreachable", Exit::Unavailable, message));
     };
-    waiting.excuse(tls_delay);
 
-    let locks = Locks::Postgres(locks);
+    let locks = Locks::Postgres(connected?);
     session::print_early_notices(&locks);
     Ok(locks)
 }

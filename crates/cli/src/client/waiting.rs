@@ -1,12 +1,11 @@
 //! The time limit and progress messages of a wait for a lock.
 //!
-//! `--wait` counts from the start of the subcommand, so it includes connecting. The exception is the
-//! time for TLS that a PostgreSQL URL does not require.
+//! `--wait` counts from the start of the subcommand, so it includes connecting.
 
 use std::convert::Infallible;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorumlock::Error;
@@ -35,8 +34,6 @@ const WAITS_FOR_PARENT: &str = "waiting for its own parent: an enclosing `quorum
 pub(crate) struct Waiting {
     began: Instant,
     at_most: Option<Duration>,
-    /// The part of connecting that does not count.
-    excused: OnceLock<Duration>,
     quiet: bool,
     /// An enclosing `run` holds the lock.
     enclosed: bool,
@@ -53,7 +50,6 @@ impl Waiting {
             } else {
                 wait.at_most.or(wait.seconds)
             },
-            excused: OnceLock::new(),
             quiet: wait.quiet,
             enclosed: false,
             last: Arc::default(),
@@ -63,12 +59,6 @@ impl Waiting {
     /// The time limit; `None` for an unbounded wait or a single try.
     pub(crate) fn bound(&self) -> Option<Duration> {
         self.at_most.filter(|bound| !bound.is_zero())
-    }
-
-    /// Extends the limit by `delay`, once.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn excuse(&self, delay: Duration) {
-        self.excused.get_or_init(|| delay);
     }
 
     pub(crate) fn began(&self) -> Instant {
@@ -121,11 +111,7 @@ impl Waiting {
         });
         let acquired = operation(match self.at_most {
             Some(bound) if bound.is_zero() => lock.wait(bound),
-            Some(bound) => {
-                let excused = self.excused.get().copied().unwrap_or_default();
-                let end = self.began.after(bound.saturating_add(excused));
-                lock.wait(end.left().max(MIN_WAIT))
-            }
+            Some(bound) => lock.wait(self.began.after(bound).left().max(MIN_WAIT)),
             None => lock,
         });
         tokio::select! {

@@ -118,19 +118,24 @@ fn the_warden_keeps_and_ends_an_encrypted_session() {
     check_stopped_run(server.database());
 }
 
-/// The command's time limit covers its first login: two round trips for TLS, and three others.
+/// The first login has the connect timeout, and the second one only the rest of the wait.
 #[cfg(feature = "tls")]
 #[test]
-#[ignore = "needs postgres"]
-fn a_wait_that_is_long_enough_for_plaintext_gets_a_free_lock_over_tls() {
-    use quorumlock_masters::{Relay, Rule};
-    let server = tls_only_server();
-    let relay = Relay::to(server.address());
-    relay.answers(Rule::Delay(Duration::from_millis(500)));
+fn a_wait_for_a_stalled_tls_handshake_names_the_remedy() {
+    use std::io::Write;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("postgres://app@{}/app", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let mut open = Vec::new();
+        for mut client in listener.incoming().flatten() {
+            client.write_all(b"S").unwrap_or(());
+            open.push(client);
+        }
+    });
 
-    let url = format!("postgres://postgres@{}/postgres", relay.address());
-    let command = default_timeouts::on_urls(&[url]);
-    output(command, run("job --wait 2500ms", &["true"])).expect(0);
+    let command = default_timeouts::on_urls(&[url + "?connect_timeout=3"]);
+    let said = output(command, run("job --wait 5s", &["true"]));
+    assert!(said.expect(69).err.contains("sslmode=disable"), "{said:?}");
 }
 
 #[cfg(feature = "tls")]
