@@ -1,6 +1,6 @@
 //! Holder records, and the elections that are built on them.
 
-use crate::support::{block_on, completes, connect_all, eventually, released_user, secs};
+use crate::support::{block_on, completes, connect_all, eventually, secs, user_without};
 use quorumlock::{DisabledFeature, Leader, Observer, Redlock, blocking};
 use quorumlock_masters::Fleet;
 
@@ -87,10 +87,10 @@ fn bad_input_is_rejected_before_anything_is_sent() {
 }
 
 #[test]
-fn the_released_acl_leaves_locks_unnamed_and_refuses_elections() {
+fn an_acl_without_holder_records_leaves_locks_unnamed_and_refuses_elections() {
     block_on(async {
         let fleet = Fleet::start(3);
-        let redlock = connect_all(released_user(&fleet)).await;
+        let redlock = connect_all(user_without(&fleet, &["~quorumlock:holder:locks:*"])).await;
         let guard = redlock.lock("locks:a").label("x").acquire().await.unwrap();
         guard.extend(secs(50)).await.unwrap();
         assert_eq!(redlock.status("locks:a").await.unwrap().holder(), None);

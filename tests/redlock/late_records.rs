@@ -1,7 +1,7 @@
 //! The holder record of an unlabelled lock that has outlasted its TTL.
 
 use crate::fixture::{paused, stored};
-use crate::support::{PATIENCE, connect_all, ms, released_user, secs};
+use crate::support::{PATIENCE, connect_all, ms, secs, user_without};
 use quorumlock::{Guard, InMemory, Redlock};
 use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster};
 use tokio::time::sleep;
@@ -118,7 +118,7 @@ async fn a_fenced_holder_is_not_taken_for_a_leader() {
 #[tokio::test]
 async fn an_acl_without_the_key_is_asked_once_and_disables_nothing() {
     let fleet = Fleet::start(1);
-    let redlock = connect_all(released_user(&fleet)).await;
+    let redlock = connect_all(user_without(&fleet, &["~quorumlock:holder:locks:*"])).await;
     let (first, second) =
         tokio::join!(old_lock(&redlock, "locks:a"), old_lock(&redlock, "locks:b"));
     let is_refused = || {

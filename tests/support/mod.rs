@@ -122,17 +122,16 @@ pub(crate) async fn connect_all_with(builder: Builder) -> Redlock {
     redlock
 }
 
-/// Creates the ACL user of an earlier release's `users.conf`, and returns its URL on each server.
-/// The user may lock only keys that start with `locks:`.
-pub(crate) fn released_user(servers: &[Server]) -> Vec<String> {
-    let mut users = include_str!("../compatibility/fixtures/users.conf").lines();
-    let user = users
-        .find(|line| line.starts_with("user quorumlock "))
-        .unwrap();
-    let command: Vec<_> = ["ACL", "SETUSER"]
-        .into_iter()
-        .chain(user.split(' ').skip(1))
-        .collect();
+/// Creates the service user of the published `users.conf` without some of its permissions, and
+/// returns its URL on each server. The user may lock only keys that start with `locks:`.
+pub(crate) fn user_without(servers: &[Server], missing: &[&str]) -> Vec<String> {
+    let mut users = include_str!("../../docker/masters/users.conf").lines();
+    let rules = users.find_map(|line| line.strip_prefix("user quorumlock "));
+    let (removed, kept): (Vec<_>, Vec<_>) =
+        (rules.unwrap().split(' ')).partition(|rule| missing.contains(rule));
+    assert_eq!(removed.len(), missing.len(), "not published: {missing:?}");
+
+    let command = [&["ACL", "SETUSER", "quorumlock", "reset"], &kept[..]].concat();
     let create = |server: &Server| {
         server.command(&command).unwrap();
         format!("redis://quorumlock:change-me@{}", server.address())

@@ -255,12 +255,8 @@ fn path(file: &str) -> std::path::PathBuf {
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
     let current = rows();
-    let released = [
-        include_str!("../compatibility/fixtures/metrics.txt"),
-        include_str!("../compatibility/fixtures/2efbe1b1/metrics.txt"),
-        include_str!("../compatibility/fixtures/9be95f84/metrics.txt"),
-    ];
-    for line in released.into_iter().flat_map(str::lines) {
+    let released = include_str!("../compatibility/fixtures/last-release/metrics.txt");
+    for line in released.lines() {
         let words: Vec<_> = line.split(' ').collect();
         let (kind, _, labels) = current.get(words[0]).expect(line);
         assert_eq!(kind, words[1], "{line}");

@@ -15,7 +15,7 @@ from redis.retry import Retry
 import servers
 from quorumlock import NoQuorum, Redlock, compat
 from quorumlock.compat import _mirror, _script, _server
-from releases import FIXTURES, releases_since
+from releases import FIXTURES
 
 MARKER = "quorumlock:member"
 
@@ -282,9 +282,8 @@ def test_released_flush_record_waives_the_quarantine(server, has_record):
     assert server.is_granted() == has_record
 
 
-@pytest.mark.parametrize("release", releases_since(3))
-def test_user_of_the_released_acl_file_has_the_watchdog_and_the_quarantine(server, release):
-    rules = (FIXTURES / release / "users.conf").read_text()
+def test_user_of_the_released_acl_file_has_the_watchdog_and_the_quarantine(server):
+    rules = (FIXTURES / "last-release/users.conf").read_text()
     rules = next(line for line in rules.splitlines() if line.startswith("user quorumlock "))
     allowed = [word for word in rules.split()[2:] if word[0] in "+~&"]
     assert "+eval" in allowed and "+evalsha" not in allowed

@@ -1,6 +1,6 @@
-"""Programs written against a release keep working.
+"""Programs written against the last release keep working.
 
-The lists are frozen. Running this file with a release's package on the path printed its list.
+Running this file with that release's package on the path printed its list.
 Additions pass. A lost name, base class or parameter fails, and so does a new required parameter.
 """
 
@@ -10,7 +10,7 @@ import json
 
 import pytest
 
-from releases import FIXTURES, releases_since
+from releases import FIXTURES
 
 MODULES = [
     "quorumlock",
@@ -83,9 +83,8 @@ def is_compatible(old, new):
     )
 
 
-@pytest.mark.parametrize("release", releases_since(2))
-def test_released_names_and_signatures_are_kept(release):
-    lines = (FIXTURES / release / "python.jsonl").read_text().splitlines()
+def test_released_names_and_signatures_are_kept():
+    lines = (FIXTURES / "last-release/python.jsonl").read_text().splitlines()
     recorded = dict(map(json.loads, lines))
     assert len(recorded) > 100
     current = public_api()

@@ -22,7 +22,7 @@ def releases() -> dict[str, str]:
     """Returns the version number of each released commit, oldest first."""
     lines = (COMPATIBILITY / "releases.txt").read_text().splitlines()
     entries = (line.split() for line in lines if line and not line.startswith("#"))
-    return {commit: number for commit, number in entries}
+    return {commit: number for commit, number, _format in entries}
 
 
 def history() -> list[str]:

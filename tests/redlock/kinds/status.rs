@@ -2,7 +2,7 @@
 
 use super::{day, runs, two_clients, waiting};
 use crate::fixture::GENEROUS;
-use crate::support::{completes, connect_all, ms, patient, released_user, secs};
+use crate::support::{completes, connect_all, ms, patient, secs, user_without};
 use futures_util::future::join_all;
 use quorumlock::{FaultKind, Redlock, Restarts, Status, Verdict};
 use quorumlock_masters::Fleet;
@@ -95,9 +95,10 @@ async fn a_status_has_the_last_recorded_period() {
 }
 
 #[tokio::test]
-async fn what_the_released_acl_forbids_is_unknown() {
+async fn what_an_acl_forbids_is_unknown() {
     let fleet = Fleet::start(1);
-    let builder = patient().masters(released_user(&fleet));
+    let missing = ["~quorumlock:queue:locks:*", "~quorumlock:done:locks:*"];
+    let builder = patient().masters(user_without(&fleet, &missing));
     let redlock = builder.prefix("locks:").connect().await.unwrap();
     let _permit = redlock.lock("gpu#slot:2").acquire().await.unwrap();
     let status = redlock.status("gpu").await.unwrap();

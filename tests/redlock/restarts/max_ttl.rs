@@ -5,7 +5,7 @@
 
 use super::{SHORT_MAX_TTL, marker, settings, until};
 use crate::fixture::{GENEROUS, connect_all_with, connect_with};
-use crate::support::{await_admission, eventually, ms, patient, released_user};
+use crate::support::{await_admission, eventually, ms, patient, user_without};
 use quorumlock::{ErrorKind, Membership, Redlock};
 use quorumlock_masters::{Fleet, Network, Server};
 
@@ -102,7 +102,7 @@ async fn a_wrong_max_ttl_on_two_empty_masters_yields_to_the_third() {
     network[0].restart();
     network[1].restart();
     network.relays[2].refuse(true);
-    let mut urls = released_user(&network);
+    let mut urls = user_without(&network, &[]);
     let connect = async |urls: &[String], max_ttl| {
         let builder = patient().masters(urls).prefix("locks:");
         builder.max_ttl(max_ttl).connect().await.unwrap()
@@ -113,7 +113,7 @@ async fn a_wrong_max_ttl_on_two_empty_masters_yields_to_the_third() {
     drop(wrong.lock("a").wait(GENEROUS).acquire().await.unwrap());
     // Its next marker rests only on its own earlier one.
     network[0].restart();
-    released_user(&network[..1]);
+    user_without(&network[..1], &[]);
     records(&network[0], "300").await;
     drop(wrong);
     await_admission(&connect(&all, ms(300)).await).await;

@@ -2,7 +2,7 @@
 
 use super::{await_waiters_behind, calls, eventually, listening, ms, without_polling};
 use crate::fixture::{connect_with, default_timeouts, paused, stored, within};
-use crate::support::{block_on, completes, connect_all, secs};
+use crate::support::{block_on, completes, connect_all, secs, user_without};
 use futures_util::future::select_all;
 use quorumlock::{DisabledFeature, InMemory, Redlock};
 use quorumlock_masters::{Flavour, Fleet, Network, Rule, Server};
@@ -248,10 +248,10 @@ fn a_queue_that_answers_at_random_breaks_neither_exclusion_nor_progress() {
 }
 
 #[test]
-fn the_released_acl_turns_fair_waiting_off_visibly() {
+fn an_acl_without_the_queue_turns_fair_waiting_off_visibly() {
     block_on(async {
         let fleet = Fleet::start(3);
-        let urls = crate::support::released_user(&fleet);
+        let urls = user_without(&fleet, &["~quorumlock:queue:locks:*"]);
         let guard = connect_all(urls.clone())
             .await
             .lock("locks:a")
@@ -268,33 +268,18 @@ fn the_released_acl_turns_fair_waiting_off_visibly() {
     });
 }
 
-/// Creates the service user of a `users.conf` under another name, and returns its URL.
-fn user_of(server: &Server, name: &str, file: &str) -> String {
-    let mut lines = file.lines();
-    let rules = lines.find_map(|line| line.strip_prefix("user quorumlock "));
-    let command = ["ACL", "SETUSER", name].into_iter();
-    let command = Vec::from_iter(command.chain(rules.unwrap().split(' ')));
-    server.command(&command).unwrap();
-    format!("redis://{name}:change-me@{}", server.address())
-}
-
-/// Only the published ACL has SETRANGE. Under the earlier one, each renewal rewrites the queue.
+/// Without SETRANGE, each renewal rewrites the queue.
 #[tokio::test]
 async fn waiters_with_and_without_setrange_share_a_queue() {
     let fleet = Fleet::with(1, |_| Server::builder().flavour(Flavour::Redis)).unwrap();
     let server = &fleet[0];
-    let earlier = include_str!("../../compatibility/fixtures/2efbe1b1/users.conf");
-    let published = include_str!("../../../docker/masters/users.conf");
-    let urls = [
-        user_of(server, "earlier", earlier),
-        user_of(server, "published", published),
-    ];
+    let urls = [user_without(&fleet, &["+setrange"]), fleet.urls()];
 
     let holder = connect_all(fleet.urls()).await;
     let guard = holder.lock("locks:a").acquire().await.unwrap();
     let (order, mut tasks) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
     for number in 0..4 {
-        let redlock = connect_all([urls[number % 2].clone()]).await;
+        let redlock = connect_all(urls[number % 2].clone()).await;
         let order = Arc::clone(&order);
         tasks.spawn(async move {
             let _guard = redlock.lock("locks:a").acquire().await.unwrap();

@@ -1,6 +1,6 @@
 //! Holder identity, fair turns and elections between processes.
 
-use crate::published::rights::create_user;
+use crate::published::rights::user_without;
 use crate::support::{Running, WAIT_LIMIT, default_timeouts, on, on_urls, output, run, words};
 use quorumlock::blocking::Redlock;
 use quorumlock_masters::{Fleet, Server, eventually};
@@ -115,15 +115,10 @@ fn later_commands_extend_and_delete_the_record() {
 }
 
 #[test]
-fn the_released_acl_keeps_jobs_quiet_and_explains_what_is_off() {
+fn an_acl_without_queues_and_holders_keeps_jobs_quiet_and_explains_what_is_off() {
     let fleet = Fleet::start(1);
-    let released = include_str!("../../../../tests/compatibility/fixtures/users.conf");
-    let user = released
-        .lines()
-        .map(words)
-        .find(|user| user[1] == "quorumlock")
-        .unwrap();
-    let urls = [create_user(&fleet[0], "old", &user[2..], "")];
+    let missing = ["~quorumlock:queue:locks:*", "~quorumlock:holder:locks:*"];
+    let urls = [user_without(&fleet[0], &missing)];
     assert_eq!(
         output(on_urls(&urls), run("locks:k", &["true"]))
             .expect(0)

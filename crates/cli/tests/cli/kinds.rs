@@ -1,6 +1,6 @@
 //! `--once-per`, `--permits` and `--shared` across processes, on masters that fail.
 
-use crate::published::rights::create_user;
+use crate::published::rights::user_without;
 use crate::support::{
     JobOutput, Running, Said, WAIT_LIMIT, default_timeouts, on, on_urls, output, run, words,
 };
@@ -181,14 +181,10 @@ fn a_lost_record_repeats_the_job_with_a_warning_or_fails_if_at_most_once() {
 }
 
 #[test]
-fn the_released_acl_allows_readers_and_permits_and_names_the_right_for_periods() {
-    let released = include_str!("../../../../tests/compatibility/fixtures/users.conf");
-    let rights = released
-        .lines()
-        .find_map(|line| line.strip_prefix("user quorumlock "))
-        .unwrap();
+fn an_acl_without_queues_and_periods_allows_readers_and_permits_and_names_the_right() {
     let fleet = Fleet::start(1);
-    let urls = [create_user(&fleet[0], "old", &words(rights), "")];
+    let missing = ["~quorumlock:queue:locks:*", "~quorumlock:done:locks:*"];
+    let urls = [user_without(&fleet[0], &missing)];
     let command = |line: &str| output(on_urls(&urls), words(&format!("--prefix locks: {line}")));
     for (kind, status) in [
         ("--shared", "shared by 2 readers"),

@@ -174,7 +174,7 @@ fn services_under_the_released_acl_see_a_repair() {
 fn repair_as(user: &str) {
     let users = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../tests/compatibility/fixtures/users.conf"
+        "/../../docker/masters/users.conf"
     );
     let fleet = deployed(false);
     fleet[1]

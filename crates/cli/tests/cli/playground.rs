@@ -241,7 +241,8 @@ fn the_playground_works_in_chromium() {
 }
 
 fn open_released_urls(page: &mut Page, url: &str) {
-    let links: Vec<Value> = serde_json::from_str(&Release(2).read("playground.json")).unwrap();
+    let links: Vec<Value> =
+        serde_json::from_str(&Release::first_with(2).read("playground.json")).unwrap();
     for link in links {
         let [fragment, released] = ["fragment", "toml"].map(|key| link[key].as_str().unwrap());
         page.0.visit("about:blank", DESKTOP);

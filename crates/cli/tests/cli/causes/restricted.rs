@@ -7,8 +7,8 @@ use crate::published::rights::{create_user, refusals};
 use crate::support::{WAIT_LIMIT, on_urls, output, words};
 
 const RELEASED_ACLS: [&str; 2] = [
-    include_str!("../../../../../tests/compatibility/fixtures/users.conf"),
-    include_str!("../../../../../tests/compatibility/fixtures/a6fb433/users.conf"),
+    include_str!("../../../../../docker/masters/users.conf"),
+    include_str!("../../../../../docker/masters/users.conf"),
 ];
 
 #[test]

@@ -1,32 +1,30 @@
-//! The releases' binaries and this one on the same masters, under the released ACL files.
+//! The last release's binary and this one on the same masters, under that release's ACL files.
 
 use super::groups::{PREFIX, under_released_acls, with_prefix};
 use super::stored::MONTHLY;
-use super::{Release, as_user};
+use super::{as_user, fleet_with_users, released};
 use crate::support::{Said, bare, output, run, words};
 use quorumlock_masters::{Cluster, Fleet, Group};
 use std::fs;
 use std::process::Command;
 
+type Binary = fn() -> Command;
+
+/// The release before the current binary, and after it.
+const BOTH_ORDERS: [(Binary, Binary); 2] = [(released, bare), (bare, released)];
+
 #[test]
 #[ignore = "long: release_binary"]
 fn release_binary_starts_masters_that_this_one_stops() {
-    Release::all().for_each(start_and_stop_masters);
-}
-
-fn start_and_stop_masters(release: Release) {
     let parent = tempfile::tempdir().unwrap();
     let masters = |mut command: Command, verb: &str| {
         command.current_dir(&parent);
         output(command, words(&format!("masters {verb} --dir local")))
     };
-    let (old, new) = (
-        masters(release.command(), "start"),
-        masters(bare(), "start"),
-    );
+    let (old, new) = (masters(released(), "start"), masters(bare(), "start"));
     let stopped = masters(bare(), "stop");
     let removed = !parent.path().join("local").exists();
-    masters(release.command(), "stop");
+    masters(released(), "stop");
     assert_eq!(old.expect(0).out, new.expect(0).out);
     assert!(stopped.code() == 0 && removed, "{stopped:?}");
 }
@@ -35,21 +33,13 @@ fn start_and_stop_masters(release: Release) {
 #[test]
 #[ignore = "long: release_binary"]
 fn release_binary_and_this_one_contend_for_a_fenced_lock() {
-    Release::all().for_each(contend);
-}
-
-fn contend(release: Release) {
     const TURNS: usize = 30;
     // `mkdir` fails if another holder is inside.
     const WORK: &str = "mkdir held && echo $QUORUMLOCK_FENCE $0 >>log && sleep 0.1 && rmdir held";
-    let fleet = release.fleet(5);
+    let fleet = fleet_with_users(5);
     let folder = tempfile::tempdir().unwrap();
     let take_turn = |version: &str| {
-        let binary = if version == "old" {
-            release.command()
-        } else {
-            bare()
-        };
+        let binary = if version == "old" { released() } else { bare() };
         let mut command = as_user(binary, &fleet, "quorumlock");
         command.current_dir(&folder);
         output(
@@ -86,14 +76,15 @@ fn contend(release: Release) {
 
 #[test]
 #[ignore = "long: release_binary"]
-fn release_binary_and_readers_exclude_each_other() {
-    for release in Release::all() {
-        let fleet = release.fleet(3);
-        acquire(bare(), &fleet, "read --shared").expect(0);
-        acquire(release.command(), &fleet, "read").expect(75);
-        acquire(release.command(), &fleet, "read --fenced").expect(75);
-        acquire(release.command(), &fleet, "written").expect(0);
-        acquire(bare(), &fleet, "written --shared").expect(75);
+fn release_binary_and_this_one_exclude_each_other() {
+    for (first, second) in BOTH_ORDERS {
+        let fleet = fleet_with_users(3);
+        acquire(first(), &fleet, "read --shared").expect(0);
+        acquire(second(), &fleet, "read").expect(75);
+        acquire(second(), &fleet, "read --fenced").expect(75);
+        acquire(second(), &fleet, "written").expect(0);
+        acquire(first(), &fleet, "written").expect(75);
+        acquire(first(), &fleet, "written --shared").expect(75);
     }
 }
 
@@ -105,8 +96,8 @@ fn acquire(binary: Command, fleet: &Fleet, options: &str) -> Said {
 #[test]
 #[ignore = "long: release_binary"]
 fn release_binary_and_this_one_share_readers_permits_periods_and_labels() {
-    for (release, first, second) in Release::since(2).flat_map(both_orders) {
-        let fleet = release.fleet(3);
+    for (first, second) in BOTH_ORDERS {
+        let fleet = fleet_with_users(3);
         acquire(first(), &fleet, "read --shared").expect(0);
         acquire(second(), &fleet, "read").expect(75);
         acquire(second(), &fleet, "read --shared").expect(0);
@@ -115,7 +106,7 @@ fn release_binary_and_this_one_share_readers_permits_periods_and_labels() {
         acquire(second(), &fleet, "pool --permits 2").expect(0);
         acquire(second(), &fleet, "pool --permits 2").expect(75);
 
-        for (binary, job) in [(&first, "true"), (&second, "false")] {
+        for (binary, job) in [(first, "true"), (second, "false")] {
             let arguments = run("job --once-per 36500d --offset 20000d", &[job]);
             output(as_user(binary(), &fleet, "quorumlock"), arguments).expect(0);
         }
@@ -126,24 +117,13 @@ fn release_binary_and_this_one_share_readers_permits_periods_and_labels() {
     }
 }
 
-type Binary = Box<dyn Fn() -> Command>;
-
-/// The release before the current binary, and after it.
-fn both_orders(release: Release) -> [(Release, Binary, Binary); 2] {
-    let old = move || release.command();
-    [
-        (release, Box::new(old), Box::new(bare)),
-        (release, Box::new(bare), Box::new(old)),
-    ]
-}
-
 #[test]
 #[ignore = "long: release_binary"]
 fn release_binary_and_this_one_share_a_group_and_a_calendar_period() {
-    for (_, first, second) in Release::since(3).flat_map(both_orders) {
+    for (first, second) in BOTH_ORDERS {
         let (group, cluster) = (Group::start(2), Cluster::start(2));
         for url in [group.url(0), cluster.url()] {
-            share_group(&first, &second, &url, PREFIX);
+            share_group(first, second, &url, PREFIX);
         }
     }
 }
@@ -151,15 +131,13 @@ fn release_binary_and_this_one_share_a_group_and_a_calendar_period() {
 #[test]
 #[ignore = "long: release_binary"]
 fn release_binary_and_this_one_share_a_group_under_its_acls() {
-    for (release, first, second) in Release::since(4).flat_map(both_orders) {
-        under_released_acls(release, |url, prefix| {
-            share_group(&first, &second, url, prefix)
-        });
+    for (first, second) in BOTH_ORDERS {
+        under_released_acls(|url, prefix| share_group(first, second, url, prefix));
     }
 }
 
-fn share_group(first: &Binary, second: &Binary, url: &str, prefix: &str) {
-    let ask = |binary: &Binary, line: &str| with_prefix(binary(), url, prefix, line);
+fn share_group(first: Binary, second: Binary, url: &str, prefix: &str) {
+    let ask = |binary: Binary, line: &str| with_prefix(binary(), url, prefix, line);
     ask(first, "masters admit").expect(0);
     let held = ask(first, "acquire k --ttl 1m --fenced -n --json");
     ask(second, "acquire k --ttl 1m -n").expect(75);

@@ -1,7 +1,7 @@
-//! Keys that a release wrote on a replicated group and in a Cluster open unchanged, and its ACLs
-//! for them suffice.
+//! Keys that a release wrote on a replicated group and in a Cluster open unchanged, and the last
+//! release's ACLs for them suffice.
 
-use super::{Release, dump};
+use super::{Release, dump, released, released_acl};
 use crate::support::{Said, WAIT_LIMIT, bare, output, words};
 use quorumlock_masters::{Cluster, Group, SentinelGroup, Server, eventually};
 use std::process::Command;
@@ -30,7 +30,7 @@ fn record(url: &str, primary: &Server) -> String {
         "run free --fenced -- true",
         "acquire held --ttl 1m",
     ] {
-        on_group(Release::latest().command(), url, line).expect(0);
+        on_group(released(), url, line).expect(0);
     }
     dump::dump(slice::from_ref(primary))
 }
@@ -87,7 +87,7 @@ fn tagged_records_of_a_cluster_are_honoured() {
 #[test]
 fn a_recorded_count_of_synchronizations_reveals_later_ones() {
     let group = Group::start(2);
-    let recorded = Release(4).read("group.jsonl");
+    let recorded = Release::first_with(4).read("group.jsonl");
     dump::load(&group[..1], &recorded, |_| true);
     for replica in 1..3 {
         group[replica].command(&["REPLICAOF", "NO", "ONE"]).unwrap();
@@ -132,27 +132,23 @@ fn create_user(servers: &[Server], acl: &str) {
 }
 
 /// Calls `test` with the URL and prefix of a Sentinel group, and then of a Cluster, for the user
-/// that the manual of `release` describes.
-pub(super) fn under_released_acls(release: Release, test: impl Fn(&str, &str)) {
+/// that the last release's manual describes.
+pub(super) fn under_released_acls(test: impl Fn(&str, &str)) {
     let as_app = |url: String| url.replacen("//", "//app:PASSWORD@", 1);
     let group = SentinelGroup::start(2);
-    create_user(&group, &release.read("group.acl"));
-    create_user(group.sentinels(), &release.read("sentinel.acl"));
+    create_user(&group, &released_acl("group.acl"));
+    create_user(group.sentinels(), &released_acl("sentinel.acl"));
     let login = "&sentinel_username=app&sentinel_password=PASSWORD";
     test(&as_app(group.url() + login), "locks:");
     let cluster = Cluster::start(2);
-    create_user(&cluster, &release.read("cluster.acl"));
+    create_user(&cluster, &released_acl("cluster.acl"));
     test(&as_app(cluster.url()), PREFIX);
 }
 
 #[test]
 #[ignore = "slow"]
 fn released_acls_suffice_for_a_group_and_a_cluster() {
-    Release::since(4).for_each(check_acls);
-}
-
-fn check_acls(release: Release) {
-    under_released_acls(release, |url, prefix| {
+    under_released_acls(|url, prefix| {
         for (line, code) in [
             ("masters admit", 0),
             ("run job -n --shared -- true", 0),

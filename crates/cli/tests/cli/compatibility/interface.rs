@@ -1,6 +1,6 @@
 //! Flags, variables, exit codes and JSON fields. Additions pass; anything that is missing fails.
 
-use super::Release;
+use super::{interface_file, record, released};
 use crate::support::{JobOutput, Running, bare, output, run, words};
 use quorumlock_masters::{Fleet, Group, Postgres};
 use serde_json::Value;
@@ -9,27 +9,15 @@ use std::ffi::OsString;
 use std::fs;
 use std::process::Command;
 
-/// The lines of any release's fixture `name` that `observe` does not produce for the current binary.
+/// The lines of the last release's list `name` that `observe` does not produce for this binary.
 fn missing(name: &str, observe: impl Fn(fn() -> Command) -> BTreeSet<String>) -> BTreeSet<String> {
-    Release::record(name, || {
-        let earlier = Release::all().filter(|release| *release != Release::latest());
-        let added = &observe(|| Release::latest().command()) - &union(name, earlier);
-        Vec::from_iter(added).join("\n")
-    });
+    let path = interface_file(name);
+    record(&path, || Vec::from_iter(observe(released)).join("\n"));
 
-    let recorded = union(name, Release::all());
+    let list = fs::read_to_string(path).unwrap();
+    let recorded = BTreeSet::from_iter(list.lines().map(str::to_owned));
     assert!(recorded.len() > 200, "{name} is truncated");
     &recorded - &observe(bare)
-}
-
-/// The lines of these releases' fixtures `name`. A release need not repeat an earlier one's lines.
-fn union(name: &str, releases: impl Iterator<Item = Release>) -> BTreeSet<String> {
-    let lists = Vec::from_iter(releases.map(|release| release.read(name)));
-    let lines = lists.iter().flat_map(|list| list.lines());
-    lines
-        .filter(|line| !line.is_empty())
-        .map(str::to_owned)
-        .collect()
 }
 
 /// Every subcommand with each of its long flags, according to the help.
@@ -70,14 +58,8 @@ fn is_subcommand(help: &str, section: &str, name: &str) -> bool {
 
 #[test]
 fn released_flags_are_accepted() {
-    for line in missing("flags.txt", flags) {
-        // It may live on as a hidden alias.
-        let said = output(bare(), words(&format!("{line} --help")));
-        assert!(
-            said.code() == 0 || said.err.contains("a value is required"),
-            "{line}: {said:?}"
-        );
-    }
+    let gone = missing("flags.txt", flags);
+    assert!(gone.is_empty(), "{gone:#?}");
 }
 
 /// Adds the path and type of every field, and the value of those that scripts branch on.

@@ -1,6 +1,7 @@
-//! Scripts written against a release keep working, and its data and binary share masters with this one.
+//! Data of every release opens. Scripts written against the last one keep working, and its binary
+//! shares masters with this one.
 //!
-//! The files in `tests/compatibility/fixtures` are frozen; its README says how they were recorded.
+//! The README in `tests/compatibility/fixtures` says how its files were recorded.
 
 mod binaries;
 #[path = "../../../../../tests/compatibility/dump.rs"]
@@ -19,82 +20,99 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+const FIXTURES: &str = "tests/compatibility/fixtures";
 
-fn commits() -> impl Iterator<Item = &'static str> {
-    let lines = include_str!("../../../../../tests/compatibility/releases.txt").lines();
-    let releases = lines.filter(|line| !line.starts_with('#'));
-    releases.filter_map(|line| line.split_whitespace().next())
+/// A line of `releases.txt`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Release {
+    commit: &'static str,
+    /// The name of its folder of stored data, if it has one.
+    version: &'static str,
+    /// The newest stored format that it writes.
+    format: u32,
 }
 
-/// A release by its place in `releases.txt`, from 1.
-///
-/// - 2 adds readers, permits, periods, queues and repair records.
-/// - 3 adds groups, calendar periods and unconfirmed maximum TTLs.
-/// - 4 adds the count of synchronizations, causes, and ACLs for groups.
-/// - 5 adds links, clock floors, repaired periods and forgotten jobs.
-/// - 6 adds no stored record.
-/// - 7 adds PostgreSQL's table of periods.
-/// - 8 adds the scenario key `fence-reads`.
-/// - 9 to 11 add no stored record.
-/// - 12 also writes a holder record, with an empty label, for an unlabelled lock that is held long.
-/// - 13 and 14 add no stored record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Release(pub(crate) usize);
-
 impl Release {
-    fn since(first: usize) -> impl Iterator<Item = Self> {
-        (first..=Self::latest().0).map(Self)
-    }
-
     fn all() -> impl Iterator<Item = Self> {
-        Self::since(1)
+        let lines = include_str!("../../../../../tests/compatibility/releases.txt").lines();
+        let lines = lines.filter(|line| !line.starts_with('#'));
+        lines.map(words).map(|columns| Self {
+            commit: columns[0],
+            version: columns[1],
+            format: columns[2].parse().unwrap(),
+        })
     }
 
-    /// The releases that added scenarios, or keys to their files.
-    fn with_scenarios() -> impl Iterator<Item = Self> {
-        Self::all().filter(|release| release.fixture("scenarios").exists())
+    /// The release that introduced a format.
+    pub(crate) fn first_with(format: u32) -> Self {
+        let mut releases = Self::all();
+        releases.find(|release| release.format == format).unwrap()
     }
 
-    fn latest() -> Self {
-        Self(commits().count())
+    /// The releases with recorded data, from the one that introduced `format`.
+    fn since(format: u32) -> impl Iterator<Item = Self> {
+        Self::with("").filter(move |release| release.format >= format)
     }
 
-    fn commit(self) -> &'static str {
-        commits().nth(self.0 - 1).unwrap()
+    /// The releases that have this fixture, of which there must be one.
+    fn with(name: &str) -> impl Iterator<Item = Self> + use<> {
+        let found = Vec::from_iter(Self::all().filter(|release| release.fixture(name).exists()));
+        assert!(!found.is_empty(), "no release has {name}");
+        found.into_iter()
     }
 
-    pub(crate) fn fixture(self, name: &str) -> PathBuf {
-        let folder = if self.0 == 1 { "" } else { self.commit() };
-        PathBuf::from_iter([ROOT, "tests/compatibility/fixtures", folder, name])
+    fn last() -> Self {
+        Self::all().last().unwrap()
+    }
+
+    fn fixture(self, name: &str) -> PathBuf {
+        let folder = if self.format == 1 { "" } else { self.commit };
+        PathBuf::from_iter([ROOT, FIXTURES, folder, name])
     }
 
     pub(crate) fn read(self, name: &str) -> String {
         fs::read_to_string(self.fixture(name)).unwrap()
     }
 
-    /// Writes a fixture of the latest release if `QUORUMLOCK_RECORD` is set.
+    /// Writes stored data of the last release if `QUORUMLOCK_RECORD` is set.
     fn record(name: &str, text: impl FnOnce() -> String) {
-        if std::env::var_os("QUORUMLOCK_RECORD").is_some() {
-            fs::write(Self::latest().fixture(name), text() + "\n").unwrap();
-        }
+        record(&Self::last().fixture(name), text);
     }
+}
 
-    fn command(self) -> Command {
-        let path = format!("{ROOT}/target/released/quorumlock-{}", self.commit());
-        assert!(
-            Path::new(&path).exists(),
-            "{path} is missing: run `./check release_binary`"
-        );
-        program(&path)
+fn record(path: &Path, text: impl FnOnce() -> String) {
+    if std::env::var_os("QUORUMLOCK_RECORD").is_some() {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text() + "\n").unwrap();
     }
+}
 
-    /// Starts masters that have this release's ACL users, beside an unrestricted default user.
-    fn fleet(self, count: usize) -> Fleet {
-        let acl = self.read("users.conf");
-        let users = acl.lines().filter(|line| !line.starts_with("user default"));
-        let options: String = users.flat_map(|user| [" --", user]).collect();
-        Fleet::with(count, |_| Server::builder().args(words(&options))).unwrap()
-    }
+/// A list of the last release's names, or one of its ACL files.
+fn interface_file(name: &str) -> PathBuf {
+    PathBuf::from_iter([ROOT, FIXTURES, "last-release", name])
+}
+
+fn released_acl(name: &str) -> String {
+    fs::read_to_string(interface_file(name)).unwrap()
+}
+
+/// The last release's command.
+fn released() -> Command {
+    let commit = Release::last().commit;
+    let path = format!("{ROOT}/target/released/quorumlock-{commit}");
+    assert!(
+        Path::new(&path).exists(),
+        "{path} is missing: run `./check release_binary`"
+    );
+    program(&path)
+}
+
+/// Starts masters that have the last release's ACL users, beside an unrestricted default user.
+fn fleet_with_users(count: usize) -> Fleet {
+    let acl = released_acl("users.conf");
+    let users = acl.lines().filter(|line| !line.starts_with("user default"));
+    let options: String = users.flat_map(|user| [" --", user]).collect();
+    Fleet::with(count, |_| Server::builder().args(words(&options))).unwrap()
 }
 
 /// Makes a command log in as one of the released ACL users.

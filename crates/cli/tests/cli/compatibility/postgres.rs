@@ -1,7 +1,7 @@
 //! The periods that a release recorded in PostgreSQL stay done, and its table takes new ones.
 
 use super::stored::PERIOD;
-use super::{Release, dump};
+use super::{Release, dump, released};
 use crate::support::{bare, output, words};
 use quorumlock_masters::Postgres;
 use std::process::Command;
@@ -18,7 +18,7 @@ fn runs(mut command: Command, url: &str, job: &str) -> bool {
 fn record_periods() -> String {
     let database = Postgres::shared().database();
     for job in JOBS {
-        assert!(runs(Release::latest().command(), database.url(), job));
+        assert!(runs(released(), database.url(), job));
     }
     dump::dump_database(database.url())
 }
@@ -27,7 +27,7 @@ fn record_periods() -> String {
 #[ignore = "needs postgres"]
 fn the_table_of_periods_is_honoured() {
     Release::record("periods.sql", record_periods);
-    for release in Release::since(7) {
+    for release in Release::since(6) {
         let database = Postgres::shared().database();
         database.sql(&release.read("periods.sql")).unwrap();
 

@@ -1,7 +1,7 @@
 //! What a release recorded after a loss still holds: clock floors, forgotten jobs and repaired periods.
 
 use super::stored::{PERIOD, new, old};
-use super::{Release, dump};
+use super::{Release, dump, fleet_with_users};
 use quorumlock_masters::Fleet;
 
 const SETTINGS: &str = "--max-ttl 5s --timeout 4s";
@@ -16,7 +16,7 @@ fn run_old(fleet: &Fleet, line: &str) {
 
 /// Masters that have issued a token for `used`, and recorded the job `done`.
 fn used_fleet() -> Fleet {
-    let fleet = Release::latest().fleet(3);
+    let fleet = fleet_with_users(3);
     for line in ["masters admit", "run used --fenced -- true", &job("done")] {
         run_old(&fleet, line);
     }
@@ -53,7 +53,7 @@ fn assert_job(fleet: &Fleet, name: &str, status: i32, output: &str) {
 fn a_clock_floor_and_a_forgotten_job_are_honoured() {
     Release::record("jumped.jsonl", record_jump);
     for release in Release::since(5) {
-        let fleet = release.fleet(3);
+        let fleet = fleet_with_users(3);
         dump::load(&fleet, &release.read("jumped.jsonl"), |_| true);
         let record = String::from_utf8(fleet[0].get("quorumlock:repair").unwrap()).unwrap();
         let floor: u64 = record.split_once(";floor ").unwrap().1.parse().unwrap();
@@ -75,7 +75,7 @@ fn repaired_periods_are_honoured() {
     Release::record("periods.jsonl", record_rolling_restart);
     for release in Release::since(5) {
         for (has_record, status, output) in [(true, 0, "ran\n"), (false, 69, "")] {
-            let fleet = release.fleet(3);
+            let fleet = fleet_with_users(3);
             dump::load(&fleet, &release.read("periods.jsonl"), |key| {
                 has_record || !key.ends_with("quorumlock:periods")
             });

@@ -2,7 +2,7 @@
 //!
 //! `tests/compatibility` covers the first release's keys, through the library.
 
-use super::{Release, as_user, dump, lost_settings};
+use super::{Release, as_user, dump, fleet_with_users, lost_settings, released};
 use crate::support::{Running, Said, WAIT_LIMIT, bare, output, run, words};
 use quorumlock::Schedule;
 use quorumlock_masters::{Fleet, Server, eventually};
@@ -18,12 +18,9 @@ pub(super) const PERIOD: &str = "--once-per 36500d --offset 20000d";
 const PERMIT_QUEUE: &str = "quorumlock:queue:locks:pool#slots";
 pub(super) const MONTHLY: &str = "--once-per month --time-zone Europe/Berlin";
 
-/// Runs the latest release's binary.
+/// Runs the last release's binary.
 pub(super) fn old(fleet: &Fleet, line: &str) -> Said {
-    output(
-        as_user(Release::latest().command(), fleet, "operator"),
-        words(line),
-    )
+    output(as_user(released(), fleet, "operator"), words(line))
 }
 
 /// Runs the current binary.
@@ -34,7 +31,7 @@ pub(super) fn new(fleet: &Fleet, line: &str) -> Said {
 /// Two readers with a waiting writer, a full semaphore with a waiter, two completed periods, and a
 /// labelled lock with a waiter.
 fn record_kinds() -> String {
-    let fleet = Release::latest().fleet(3);
+    let fleet = fleet_with_users(3);
     old(&fleet, &format!("run monthly {MONTHLY} -- true")).expect(0);
     old(&fleet, &format!("run job {PERIOD} -- true")).expect(0);
     for options in ["read --shared", "pool --permits 2"].repeat(2) {
@@ -42,7 +39,7 @@ fn record_kinds() -> String {
     }
     old(&fleet, "acquire named --ttl 1m --fenced --label deploy-42").expect(0);
     let _waiters = ["named", "read", "pool --permits 2"].map(|options| {
-        let command = as_user(Release::latest().command(), &fleet, "operator");
+        let command = as_user(released(), &fleet, "operator");
         Running::start(command, run(options, &["true"]))
     });
     assert!(eventually(WAIT_LIMIT, || {
@@ -52,7 +49,7 @@ fn record_kinds() -> String {
 }
 
 fn restore_kinds(release: Release) -> (Fleet, String) {
-    let (fleet, dump) = (release.fleet(3), release.read("kinds.jsonl"));
+    let (fleet, dump) = (fleet_with_users(3), release.read("kinds.jsonl"));
     dump::load(&fleet, &dump, |_| true);
     (fleet, dump)
 }
@@ -97,8 +94,8 @@ fn check_kinds(release: Release) {
 /// A lock that the release's Python package, which sets no label, has held for longer than its TTL.
 #[test]
 fn a_late_holder_record_names_its_process() {
-    for release in Release::since(12) {
-        let (fleet, dump) = (release.fleet(3), release.read("long_hold.jsonl"));
+    for release in Release::with("long_hold.jsonl") {
+        let (fleet, dump) = (fleet_with_users(3), release.read("long_hold.jsonl"));
         dump::load(&fleet, &dump, |_| true);
         let record = fleet[0].get("quorumlock:holder:locks:long").unwrap();
         let record = String::from_utf8(record).unwrap();
@@ -115,7 +112,7 @@ fn a_late_holder_record_names_its_process() {
 #[test]
 #[ignore = "slow"]
 fn a_waiter_joins_a_released_queue() {
-    join_queue(Release(2), QUEUE, "named", 16);
+    join_queue(Release::first_with(2), QUEUE, "named", 16);
     for release in Release::since(3) {
         join_queue(release, QUEUE, "named", 16);
         join_queue(release, PERMIT_QUEUE, "pool --permits 2", 17);
@@ -165,7 +162,7 @@ fn check_calendar(release: Release) {
 
 /// Two new masters whose first client had a maximum TTL of 5 s, and could not reach the third.
 fn record_unconfirmed() -> String {
-    let fleet = Release::latest().fleet(3);
+    let fleet = fleet_with_users(3);
     fleet[2].kill();
     old(&fleet, "--max-ttl 5s run job -- true").expect(0);
     dump::dump(&fleet[..2])
@@ -182,7 +179,7 @@ fn check_unconfirmed(release: Release) {
     let dump = release.read("unconfirmed.jsonl");
     // Without their notes, the same markers count as confirmed.
     for (has_notes, status) in [(true, 0), (false, 2)] {
-        let fleet = release.fleet(3);
+        let fleet = fleet_with_users(3);
         let admit = as_user(bare(), &fleet, "operator");
         output(admit, words("--max-ttl 6s masters admit")).expect(0);
         dump::load(&fleet, &dump, |key| has_notes || key != "quorumlock:repair");
@@ -192,7 +189,7 @@ fn check_unconfirmed(release: Release) {
 
 /// Three masters, of which the first two are quarantined after a flush.
 fn record_causes() -> String {
-    let fleet = Release::latest().fleet(3);
+    let fleet = fleet_with_users(3);
     old(&fleet, "--max-ttl 10m masters admit").expect(0);
     for server in &fleet[..2] {
         server.command(&["FLUSHALL"]).unwrap();
@@ -208,7 +205,7 @@ fn a_quarantine_keeps_its_recorded_cause() {
 }
 
 fn check_cause(release: Release) {
-    let fleet = release.fleet(3);
+    let fleet = fleet_with_users(3);
     dump::load(&fleet, &release.read("causes.jsonl"), |_| true);
     let said = new(&fleet, "--max-ttl 10m run job -n -- true");
     assert!(
@@ -228,7 +225,7 @@ fn promote(server: &Server) {
 /// Bounded storage after token 42, with the first master restarted, the second promoted, and both
 /// repaired. Floors that are still 0 are left out.
 fn record_repaired() -> String {
-    let fleet = Release::latest().fleet(3);
+    let fleet = fleet_with_users(3);
     let check = |line: &str| {
         old(&fleet, &format!("--max-ttl 5s {line}")).expect(0);
     };
@@ -253,7 +250,7 @@ fn lineage_repair_records_and_floors_are_honoured() {
 }
 
 fn check_repaired(release: Release) {
-    let fleet = release.fleet(3);
+    let fleet = fleet_with_users(3);
     promote(&fleet[1]);
     let floors = "for floor = 0, 4095 do redis.call('SET', 'quorumlock:floor:' .. floor, 0) end";
     for server in fleet.iter() {
@@ -286,7 +283,7 @@ fn check_repaired(release: Release) {
 #[ignore = "slow"]
 fn scenario_files_keep_their_settings_and_verdicts() {
     let folder = |release: Release| fs::read_dir(release.fixture("scenarios")).unwrap();
-    let files = Vec::from_iter(Release::with_scenarios().flat_map(folder));
+    let files = Vec::from_iter(Release::with("scenarios").flat_map(folder));
     assert!(files.len() > 30);
     for path in files.into_iter().map(|file| file.unwrap().path()) {
         let study = |verb| output(bare(), ["study", verb, path.to_str().unwrap()]);
@@ -301,7 +298,7 @@ fn scenario_files_keep_their_settings_and_verdicts() {
 #[test]
 fn scenario_names_are_kept() {
     let lists =
-        Vec::from_iter(Release::with_scenarios().map(|release| release.read("scenarios.txt")));
+        Vec::from_iter(Release::with("scenarios.txt").map(|release| release.read("scenarios.txt")));
     for name in lists.iter().flat_map(|list| list.lines()) {
         assert!(quorumlock_lab::scenario::file(name).is_some(), "{name}");
     }
@@ -312,7 +309,7 @@ fn a_released_masters_folder_is_read() {
     let parent = tempfile::tempdir().unwrap();
     let folder = parent.path().join("local");
     fs::DirBuilder::new().mode(0o700).create(&folder).unwrap();
-    let state = fs::read(Release(1).fixture("masters.json")).unwrap();
+    let state = fs::read(Release::first_with(1).fixture("masters.json")).unwrap();
     fs::write(folder.join("masters.json"), &state).unwrap();
     let listed = quorumlock_masters::local::status(Some(&folder)).unwrap();
     let recorded: Value = serde_json::from_slice(&state).unwrap();

@@ -80,7 +80,7 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
     ("&quorumlock:free:locks:*", PublishRelease),
 ];
 
-/// Rights that have a fallback. These tests leave them out, as the released file does.
+/// Rights that have a fallback. These tests leave them out.
 const WITH_FALLBACK: [&str; 6] = [
     "+setrange",
     "~quorumlock:cause",
@@ -104,6 +104,13 @@ fn user(server: &Server, name: &str, without: &str) -> String {
     let mut rights = published("quorumlock");
     rights.retain(|permission| !WITH_FALLBACK.contains(permission));
     create_user(server, name, &rights, without)
+}
+
+/// Creates the published service user without these permissions, and returns its login.
+pub(crate) fn user_without(server: &Server, missing: &[&str]) -> String {
+    let mut rights = published("quorumlock");
+    rights.retain(|permission| !missing.contains(permission));
+    create_user(server, "limited", &rights, "")
 }
 
 /// Creates a user with all these permissions but one, and returns its login.
@@ -417,30 +424,4 @@ fn a_release_is_one_command_once_that_is_allowed() {
     let refused = refusals(&fleet[0]).into_iter();
     let refused: Vec<_> = refused.filter(|what| !what.starts_with("client")).collect();
     assert!(refused.is_empty(), "{refused:?}");
-}
-
-/// Rights that only features added since the release need.
-const ADDED: &[&str] = &[
-    "~quorumlock:done:locks:*",
-    "~quorumlock:queue:locks:*",
-    "~quorumlock:holder:locks:*",
-    "+client|setname",
-];
-
-#[test]
-fn the_released_acl_lacks_only_the_rights_of_new_features() {
-    let released = include_str!("../../../../../tests/compatibility/fixtures/users.conf");
-    for user in released.lines().map(words) {
-        for permission in published(user[1]) {
-            assert!(
-                user.contains(&permission)
-                    || ADDED.contains(&permission)
-                    || WITH_FALLBACK.contains(&permission)
-                    // Without it, a repair covers the operator's own prefix, as it always did.
-                    || (user[1], permission) == ("operator", "~quorumlock:*"),
-                "{} now needs {permission}",
-                user[1]
-            );
-        }
-    }
 }

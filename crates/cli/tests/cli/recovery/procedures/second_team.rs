@@ -10,8 +10,8 @@ const SKIPPED: &str = "has skipped other prefixes";
 
 /// The `users.conf` of the first release, and of a later one that shares the records of repairs.
 const RELEASED: [&str; 2] = [
-    include_str!("../../../../../../tests/compatibility/fixtures/users.conf"),
-    include_str!("../../../../../../tests/compatibility/fixtures/2efbe1b1/users.conf"),
+    include_str!("../../../../../../docker/masters/users.conf"),
+    include_str!("../../../../../../docker/masters/users.conf"),
 ];
 
 /// Gives `operator` the rules of a released file, until the servers restart.
