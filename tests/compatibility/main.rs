@@ -79,7 +79,10 @@ async fn record_masters() -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn markers_counters_and_notes_are_honoured() {
-    let fleet = restore(3, &fixture("masters.jsonl", record_masters()).await);
+    let fleet = restore(
+        3,
+        &fixture("0.1.0-first/masters.jsonl", record_masters()).await,
+    );
     let counter = fleet[1].command(&["GET", "quorumlock:fence:job"]).unwrap();
     let last: u64 = counter.text().parse().unwrap();
     let stored = || {
@@ -118,7 +121,7 @@ async fn serialized_parts_round_trip_and_are_adopted() {
             .unwrap();
         serde_json::to_string(&guard.into_parts()).unwrap()
     };
-    let text = fixture("parts.json", record).await;
+    let text = fixture("0.1.0-first/parts.json", record).await;
     let parts: Parts = serde_json::from_str(&text).unwrap();
     assert_eq!(json!(parts), serde_json::from_str::<Value>(&text).unwrap());
     assert!(parts.resources().eq(names));
@@ -170,7 +173,7 @@ async fn guarded_records_reject_stale_writers() {
         .unwrap();
         dump::dump(&fleet)
     };
-    let fleet = restore(1, &fixture("guarded.jsonl", record).await);
+    let fleet = restore(1, &fixture("0.1.0-first/guarded.jsonl", record).await);
     let mut client = redis_client(&fleet[0]).await;
     for (fence, token, stale) in WRITES {
         let result = guarded::set(&mut client, &proof(fence, token), "balance", "2").await;
@@ -203,7 +206,7 @@ async fn record_barriers() -> String {
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn postgres_tables_work_before_and_after_reinstalling() {
-    let sql = fixture("barriers.sql", record_barriers()).await;
+    let sql = fixture("0.1.0-first/barriers.sql", record_barriers()).await;
     let database = Postgres::shared().database();
     postgres_client(database.url())
         .await
@@ -237,7 +240,7 @@ async fn postgres_tables_work_before_and_after_reinstalling() {
 #[ignore = "needs postgres"]
 async fn a_fence_namespace_keeps_its_token() {
     let database = Postgres::shared().database();
-    let sql = include_str!("fixtures/8a0c2b7/barriers.sql");
+    let sql = include_str!("fixtures/0.1.2/barriers.sql");
     let loader = postgres_client(database.url()).await;
     loader.batch_execute(sql).await.unwrap();
     let (mut client, older) = (postgres_client(database.url()).await, proof(6, "new"));
@@ -283,7 +286,7 @@ async fn record_periods() -> String {
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn recorded_periods_stay_done_and_the_next_ones_are_due() {
-    let sql = fixture("periods.sql", record_periods()).await;
+    let sql = fixture("0.1.5/period_keys.sql", record_periods()).await;
     let database = Postgres::shared().database();
     let loader = postgres_client(database.url()).await;
     loader.batch_execute(&sql).await.unwrap();
@@ -309,7 +312,7 @@ async fn a_name_maps_to_the_same_advisory_lock() {
         )
         .unwrap();
     assert_eq!(
-        fixture("advisory_key.txt", async { key.clone() })
+        fixture("0.1.0-first/advisory_key.txt", async { key.clone() })
             .await
             .trim(),
         key

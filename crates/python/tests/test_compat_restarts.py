@@ -274,7 +274,7 @@ def test_another_maximum_ttl_is_no_obstacle(server):
 
 @pytest.mark.parametrize("has_record", [True, False])
 def test_released_flush_record_waives_the_quarantine(server, has_record):
-    recorded = json.loads((FIXTURES / "8a0c2b7/flushed.json").read_text())
+    recorded = json.loads((FIXTURES / "0.1.2/flushed.json").read_text())
     _, run_id, since, _ = recorded[MARKER].split()
     own_id, now = server.client.info("server")["run_id"], str(int(time.time() * 1000))
     for key in recorded if has_record else [MARKER]:

@@ -5,7 +5,7 @@ use quorumlock::Fence;
 use quorumlock::guarded::Proof;
 use quorumlock::postgres::barriers::{self, Refused};
 
-const RELEASED: &str = include_str!("../../compatibility/fixtures/barriers.sql");
+const RELEASED: &str = include_str!("../../compatibility/fixtures/0.1.0-first/barriers.sql");
 
 async fn write(ledger: &Ledger, namespace: &str, name: &str, fence: u64) -> Result<(), Refused> {
     let mut client = ledger.client().await;

@@ -66,8 +66,7 @@ impl Release {
     }
 
     fn fixture(self, name: &str) -> PathBuf {
-        let folder = if self.format == 1 { "" } else { self.commit };
-        PathBuf::from_iter([ROOT, FIXTURES, folder, name])
+        PathBuf::from_iter([ROOT, FIXTURES, self.version, name])
     }
 
     pub(crate) fn read(self, name: &str) -> String {
