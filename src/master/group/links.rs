@@ -14,9 +14,6 @@ use crate::quorum::{ReplicaLine, Replication, must_stay, stable_hash};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-/// What version 0.1.1 writes in place of the count.
-pub(crate) const ERASED_SYNCS: &[u8] = b"1";
-
 impl Group {
     /// Whether its primary can be replaced without learning it, and so needs the records.
     pub(crate) fn can_have_rival(&self) -> bool {
@@ -182,6 +179,6 @@ mod tests {
         let record = links_record("run 12", &[4, 7]);
         assert_eq!(recorded_links("run 12", &record), Some(vec![4, 7]));
         assert_eq!(recorded_links("run 1", &record), None);
-        assert_eq!(recorded_syncs(ERASED_SYNCS), None);
+        assert_eq!(recorded_syncs(b"1"), None);
     }
 }

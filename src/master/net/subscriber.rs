@@ -79,11 +79,7 @@ pub(crate) fn parse_push(push: PushInfo) -> Option<Push> {
         PushKind::Message => {
             let key = key_of(&data.next()?)?;
             match data.next()? {
-                // Older quorumlock clients also publish empty messages, and may append `!` to the token.
-                Value::BulkString(payload) if !payload.is_empty() => {
-                    let token = payload.strip_suffix(b"!").unwrap_or(&payload);
-                    Some(Push::Released(key, stable_hash(token)))
-                }
+                Value::BulkString(token) => Some(Push::Released(key, stable_hash(&token))),
                 _ => None,
             }
         }
@@ -120,16 +116,6 @@ mod tests {
             other => panic!("{other:?}"),
         }
         assert!(parse_push(message(b"another:channel")).is_none());
-        let mut other = message(&channel(b"a"));
-        other.data[1] = bulk(b"token!");
-        match parse_push(other.clone()) {
-            Some(Push::Released(_, release)) => {
-                assert_eq!(release, stable_hash(b"token"));
-            }
-            other => panic!("{other:?}"),
-        }
-        other.data[1] = bulk(b"");
-        assert!(parse_push(other).is_none());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The fall-back for links that cannot be listed: a verdict from the count of full synchronizations.
 //!
-//! This is the rule of version 0.1.2, whose clients share the record. It misses a replica that
+//! It misses a replica that
 //! returns without such a synchronization, and takes backups for returns. Do not refine it.
 //!
 //! If `sync_full` has grown by d, and n replicas are *present*, at least n − d have joined no rival.

@@ -214,24 +214,3 @@ fn a_missing_record_is_rewritten_and_reset_statistics_are_not_trusted() {
         assert!(kinds.contains(&faults(&refused)[0]), "{refused}");
     });
 }
-
-/// In a rolling upgrade, the last client of version 0.1.1 stops after its successor has connected.
-#[test]
-fn a_running_client_restores_the_record_that_an_earlier_release_erased() {
-    block_on(async {
-        let (group, ttl) = (counting(&Server::builder()), secs(60));
-        let running = admitted(&group.url(0), ttl).await;
-        drop(acquire(&running, "b").await);
-        let record = || group[0].get("quorumlock:confirm");
-        let before = record();
-        command(&group[0], "SET quorumlock:confirm 1");
-        let is_restored = eventually(GROUP_LIMIT, || record() == before).await;
-
-        group.promote(1);
-        let rival = acquire(&admitted(&group.url(1), ttl).await, "a").await;
-        group.follow(2, 0);
-        await_acknowledgements(&group[0], 1).await;
-        assert_quarantined(&running, &rival).await;
-        assert!(is_restored);
-    });
-}

@@ -6,7 +6,7 @@
 use super::AdmissionDriver;
 use crate::engine::client::Command;
 use crate::master::commands::parse;
-use crate::master::{ask, links, swap};
+use crate::master::links;
 use crate::quorum::Replication;
 use redis::Value;
 use std::collections::BTreeSet;
@@ -52,18 +52,8 @@ impl AdmissionDriver {
     /// statistics. Both change the count that must stay recorded for clients that cannot list links.
     async fn has_changed(&self, master: usize) -> Option<bool> {
         let (check, recorded) = self.watched(master)?;
-        let key = self.engine.group(master).confirm_key();
-        let reads = [
-            check.syncs.map(|_| ask(&[b"GET", &key])),
-            recorded.as_ref().map(|_| links::list()),
-        ];
-        let command = Command::Many(
-            reads
-                .into_iter()
-                .flatten()
-                .chain(check.commands())
-                .collect(),
-        );
+        let list = recorded.as_ref().map(|_| links::list());
+        let command = Command::Many(list.into_iter().chain(check.commands()).collect());
 
         let mut values = self
             .engine
@@ -91,14 +81,6 @@ impl AdmissionDriver {
         let are_recorded = recorded
             .zip(values.last())
             .is_none_or(|(recorded, list)| links::ids(list).iter().all(|id| recorded.contains(id)));
-
-        // Nobody else would restore the count after the last client of version 0.1.1 has gone.
-        if let Some(count) = check.syncs
-            && values.first().and_then(parse::bytes) == Some(links::ERASED_SYNCS)
-        {
-            let restore = swap(&[key], &[links::ERASED_SYNCS, &links::syncs_record(count)]);
-            drop(self.engine.query(master, restore).await);
-        }
 
         // A difference means nothing if admission has taken another reading meanwhile.
         Some(!(is_same && are_recorded) && self.watched(master)?.0 == check)
