@@ -1,8 +1,10 @@
 //! What the command and the Python package share with the library.
 //!
 //! This is no part of the public API, and may change in any release. So the command depends on the
-//! library's exact version. An item that a release has exported elsewhere must stay there.
+//! library's exact version.
 
+pub use crate::config::text::{check_prefix, read_file, unquote};
+pub use crate::engine::Clearance;
 #[cfg(feature = "durations")]
 pub use crate::lock::settings;
 pub use crate::master::commands::entry::{Expiry, Removed};
@@ -11,7 +13,7 @@ pub use crate::master::{Reason, keyspace, layout};
 pub use crate::postgres::front_ends::*;
 #[cfg(feature = "postgres")]
 pub use crate::postgres::listing::{ListedLock, Listing, list_locks};
-pub use crate::telemetry::categories_warning;
+pub use crate::telemetry::{categories_warning, samples};
 
 /// How long a lock has been held, once that is a whole TTL.
 pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<std::time::Duration> {

@@ -67,12 +67,6 @@ impl MasterAnswer {
     pub fn removed_holder(&self) -> Option<&Holder> {
         self.removed.as_ref()?.holder.as_ref()
     }
-
-    /// Alias of [`conflicting_resource`](Self::conflicting_resource).
-    #[doc(hidden)]
-    pub fn in_the_way(&self) -> Option<&[u8]> {
-        self.conflicting_resource()
-    }
 }
 
 impl Removed {

@@ -301,12 +301,6 @@ impl Error {
         most.map(|(resource, _)| resource)
     }
 
-    /// Alias of [`conflicting_resource`](Self::conflicting_resource).
-    #[doc(hidden)]
-    pub fn in_the_way(&self) -> Option<&[u8]> {
-        self.conflicting_resource()
-    }
-
     /// Who held the lock, if that holder has a record and this request had a [label](crate::Lock::label).
     pub fn holder(&self) -> Option<&Holder> {
         self.0.holder.as_ref()
@@ -372,12 +366,6 @@ impl Error {
     /// Whether the wait for the lock timed out.
     pub fn is_wait_timeout(&self) -> bool {
         self.0.kind == ErrorKind::GaveUp
-    }
-
-    /// Alias of [`is_wait_timeout`](Self::is_wait_timeout).
-    #[doc(hidden)]
-    pub fn is_gave_up(&self) -> bool {
-        self.is_wait_timeout()
     }
 
     /// Whether the lock was lost.

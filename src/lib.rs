@@ -138,18 +138,6 @@ pub use quorum::{BadInput, Fence, Loss, Stale};
 #[cfg(feature = "testing")]
 pub use testing::InMemory;
 
-#[cfg(feature = "client")]
-#[doc(hidden)]
-pub use engine::Clearance;
-#[cfg(feature = "client")]
-#[doc(hidden)]
-pub use telemetry::samples;
-
-// The earlier name, kept for compatibility.
-#[cfg(feature = "client")]
-#[doc(hidden)]
-pub use engine::PendingCleanup as Remaining;
-
 /// The version of redis-rs in use, re-exported for its connection types.
 #[cfg(feature = "client")]
 pub use redis;

@@ -267,12 +267,6 @@ impl InMemory {
         }
     }
 
-    /// Alias of [`recover`](Self::recover).
-    #[doc(hidden)]
-    pub fn mend(&self, master: usize) {
-        self.recover(master);
-    }
-
     /// Returns the keys on all masters, sorted and deduplicated.
     ///
     /// This includes fencing counters, but not the restart marker or the cause of a quarantine.

@@ -28,7 +28,7 @@ pub(crate) mod fingerprint;
 pub(crate) mod group;
 mod list;
 mod other_clients;
-mod text;
+pub(crate) mod text;
 mod tls;
 pub(crate) mod url;
 #[cfg(feature = "tls")]
@@ -42,11 +42,8 @@ pub(crate) use fingerprint::Fingerprint;
 pub use group::Topology;
 pub use list::MasterList;
 pub use text::MAX_FILE_BYTES;
+pub(crate) use text::{check_prefix, read_file, unquote};
 pub use tls::Tls;
-
-// For the command and the Python package.
-#[doc(hidden)]
-pub use text::{check_prefix, read_file, unquote};
 pub(crate) use tls::{
     INVALID_PEER, explain_tls_alert, explain_tls_error, is_out_of_date, without_verifier_prefix,
 };

@@ -246,12 +246,6 @@ impl Builder {
         self
     }
 
-    /// Alias of [`max_ttl`](Self::max_ttl).
-    #[doc(hidden)]
-    pub fn longest_ttl(self, ttl: Duration) -> Self {
-        self.max_ttl(ttl)
-    }
-
     /// Sets the backoff between attempts: a random delay whose bound starts at `first` and doubles
     /// up to `cap`.
     ///
@@ -298,12 +292,6 @@ impl Builder {
     pub fn without_probing(mut self) -> Self {
         self.probing = false;
         self
-    }
-
-    /// Alias of [`without_probing`](Self::without_probing).
-    #[doc(hidden)]
-    pub fn without_one_first(self) -> Self {
-        self.without_probing()
     }
 
     /// Records the holder of every lock, as if each request had an empty [label](crate::Lock::label).

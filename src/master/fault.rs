@@ -78,9 +78,6 @@ pub enum FaultKind {
     NotAdmitted,
     /// The restart marker is malformed or records a different maximum TTL.
     BadMarker,
-    /// Cleanup pending: this client's earlier delete of the key is unanswered or was rejected.
-    #[doc(hidden)] // released, but no longer produced
-    BehindOwnUndo,
     /// The server ended the session (PostgreSQL).
     Terminated,
     /// The server is behind a connection pooler (PostgreSQL).
@@ -109,12 +106,6 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// Alias of [`error_class`](Self::error_class).
-    #[doc(hidden)]
-    pub fn mending(self) -> ErrorClass {
-        self.error_class()
-    }
-
     /// Whether the fault is transient, so that retrying can help, or permanent.
     pub fn error_class(self) -> ErrorClass {
         match self {
@@ -142,7 +133,6 @@ impl FaultKind {
             | Self::Busy
             | Self::Replica
             | Self::Protocol
-            | Self::BehindOwnUndo
             | Self::Quarantined
             | Self::NotAdmitted
             | Self::Unrepaired
@@ -184,7 +174,6 @@ impl FaultKind {
             Self::Redirected => "not serving the locks now",
             Self::NotAdmitted => "not admitted yet",
             Self::BadMarker => "incompatible restart marker",
-            Self::BehindOwnUndo => "an earlier delete of this key is still pending",
             Self::Terminated => "session terminated by the server",
             Self::Pooled => "behind a connection pooler",
             Self::BadSetting => "unsuitable server setting",
@@ -520,7 +509,6 @@ impl Fault {
             | FaultKind::Unrepaired
             | FaultKind::Unconfirmed
             | FaultKind::BadMarker
-            | FaultKind::BehindOwnUndo
             | FaultKind::Terminated
             | FaultKind::Pooled
             | FaultKind::BadSetting

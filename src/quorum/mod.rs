@@ -36,7 +36,6 @@
 
 mod acquire;
 mod admission;
-mod aliases;
 mod attempt;
 #[cfg(feature = "client")]
 mod catch_up;
@@ -88,7 +87,7 @@ pub use release::{Deletion, ReleaseOutcome, ReleaseRound};
 pub use slots::MAX_PERMITS;
 pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 
-// For the client and the laboratory. These are hidden, but as stable as the items above.
+// For the client and the laboratory. These are no part of the public API, and may change in any release.
 //
 // | state machine  | scope                     | decides                                                  |
 // |----------------|---------------------------|----------------------------------------------------------|
@@ -166,13 +165,3 @@ pub(crate) use silence::Silence;
 #[cfg(feature = "client")]
 #[doc(hidden)]
 pub use status::Certainty;
-
-// Earlier names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{
-    AdmissionConfig as AdmissionTerms, ErrorClass as Mending, Fanout as Approach,
-    InvalidMarker as Spoilt, MAX_MASTERS as MOST_MASTERS, MAX_TIMEOUT as LONGEST_TIMEOUT,
-    MAX_TTL as LONGEST_TTL, MIN_TIMEOUT as SHORTEST_TIMEOUT, QuorumConfig as Terms,
-    ReleaseTracker as Hearing, RttEstimator as Pace, WaitPolicy as Patience,
-    probe_master as asked_first, stable_hash as number_of,
-};

@@ -2,7 +2,7 @@
 //!
 //! The delete goes to *all* masters (R21), even if the outcome is decided early.
 
-use super::{ErrorClass, Members, Moment, QuorumConfig, Standing, Tally, Vote};
+use super::{ErrorClass, Moment, QuorumConfig, Standing, Tally, Vote};
 use std::time::Duration;
 
 /// One master's answer to a compare-and-delete.
@@ -34,10 +34,6 @@ pub enum ReleaseOutcome {
 #[derive(Clone, Debug)]
 pub struct ReleaseRound {
     tally: Tally,
-    /// Masters that were sent two deletes and have answered neither.
-    twice: Members,
-    /// Masters whose first delete failed, so that `NotOurs` from the second is inconclusive.
-    doubted: Members,
     deadline: Moment,
     outcome: Option<ReleaseOutcome>,
 }
@@ -47,36 +43,13 @@ impl ReleaseRound {
     pub fn begin(config: &QuorumConfig, ttl: Duration, now: Moment) -> Self {
         Self {
             tally: Tally::new(config.masters),
-            twice: Members::NONE,
-            doubted: Members::NONE,
             deadline: now.plus(config.timeout_for(ttl)),
             outcome: None,
         }
     }
 
-    /// Records that this master gets a delete on each of two connections.
-    ///
-    /// The first to arrive removes the key, so `NotOurs` counts only if both report it.
-    #[doc(hidden)] // released, but no driver calls it
-    pub fn handle_sent_twice(&mut self, master: usize) {
-        self.twice.insert(master);
-    }
-
     /// Records a master's reply or failure.
     pub fn handle_answer(&mut self, master: usize, answer: Deletion) {
-        // Of two deletes, the one that has not answered may be the one that removed the key.
-        if answer != Deletion::Deleted && self.twice.contains(master) {
-            self.twice.remove(master);
-            if answer == Deletion::Failed {
-                self.doubted.insert(master);
-            }
-            return;
-        }
-
-        let answer = match answer {
-            Deletion::NotOurs if self.doubted.contains(master) => Deletion::Failed,
-            Deletion::Deleted | Deletion::NotOurs | Deletion::Failed => answer,
-        };
         let vote = match answer {
             Deletion::Deleted => Vote::Granted,
             Deletion::NotOurs => Vote::Denied,
@@ -152,30 +125,6 @@ mod tests {
             &[Deleted, NotOurs, Failed],
             Some(ReleaseOutcome::Unconfirmed),
         );
-    }
-
-    #[test]
-    fn of_two_deletes_the_one_that_found_the_key_counts() {
-        let check = |answers: [Deletion; 2], expected| {
-            let config = QuorumConfig {
-                masters: 1,
-                timeout: None,
-            };
-            let mut round = ReleaseRound::begin(&config, Duration::from_secs(1), Moment::ZERO);
-            round.handle_sent_twice(0);
-            for answer in answers {
-                round.handle_answer(0, answer);
-            }
-            assert_eq!(round.outcome(), Some(expected), "{answers:?}");
-        };
-        for other in [Deleted, NotOurs, Failed] {
-            check([Deleted, other], ReleaseOutcome::WasOurs);
-            check([other, Deleted], ReleaseOutcome::WasOurs);
-        }
-        check([NotOurs, NotOurs], ReleaseOutcome::NoLongerOurs);
-        check([NotOurs, Failed], ReleaseOutcome::Unconfirmed);
-        check([Failed, NotOurs], ReleaseOutcome::Unconfirmed);
-        check([Failed, Failed], ReleaseOutcome::Unconfirmed);
     }
 
     #[test]

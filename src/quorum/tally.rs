@@ -11,22 +11,13 @@ pub const fn quorum_of(masters: usize) -> usize {
     masters / 2 + 1
 }
 
-/// Whether retrying can fix a failure: [`Transient`](Self::Transient) or [`Permanent`](Self::Permanent).
+/// Whether retrying can fix a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorClass {
-    #[doc(hidden)]
-    Passing,
-    #[doc(hidden)]
-    Lasting,
-}
-
-// The variants keep their released names, because only a variant can be imported with `use`.
-#[expect(non_upper_case_globals, reason = "they stand for variants")]
-impl ErrorClass {
     /// The server is down, loading, busy or out of memory.
-    pub const Transient: Self = Self::Passing;
+    Transient,
     /// An operator must act: a missing permission, or a key of the wrong type.
-    pub const Permanent: Self = Self::Lasting;
+    Permanent,
 }
 
 /// One master's answer to one attempt.

@@ -253,7 +253,7 @@ mod tests {
     #[test]
     fn variants_are_labels() {
         assert_eq!(name_of(&FaultKind::Timeout), "timeout");
-        assert_eq!(name_of(&FaultKind::BehindOwnUndo), "behind_own_undo");
+        assert_eq!(name_of(&FaultKind::OutOfMemory), "out_of_memory");
         let loss = Loss::NotOurs {
             missing: 1,
             foreign: 2,

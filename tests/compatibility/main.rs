@@ -49,7 +49,7 @@ fn restore(count: usize, dump: &str) -> Fleet {
 async fn connect(fleet: &Fleet) -> Redlock {
     Redlock::builder()
         .masters(fleet.urls())
-        .longest_ttl(secs(10))
+        .max_ttl(secs(10))
         .connect()
         .await
         .unwrap()

@@ -3,9 +3,9 @@
 use crate::pool::relay_to;
 use crate::support::{completes, eventually, ms, secs};
 use quorumlock::__private;
+use quorumlock::__private::samples::Buffer;
 use quorumlock::config::Credentials;
 use quorumlock::postgres::{Builder, Locks};
-use quorumlock::samples::Buffer;
 use quorumlock_masters::Postgres;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -5,7 +5,7 @@ use crate::support::secs;
 use quorumlock::guarded::{Proof, Refused};
 use quorumlock::{
     Answer, BadInput, Builder, Error, Fault, Fence, Guard, Held, KeyState, Lock, Loss,
-    MasterAddress, MasterAnswer, MasterStatus, Owner, Parts, Redlock, Released, Remaining,
+    MasterAddress, MasterAnswer, MasterStatus, Owner, Parts, PendingCleanup, Redlock, Released,
     RunError, Stale, Status, Verdict,
 };
 use quorumlock_masters::{Fleet, Stopwatch};
@@ -28,7 +28,7 @@ fn all_that_users_touch_is_static_send_and_sync() {
     is_shared::<Parts>();
     is_shared::<MasterAddress>();
     is_shared::<Released>();
-    is_shared::<Remaining>();
+    is_shared::<PendingCleanup>();
     is_shared::<(Status, MasterStatus, KeyState, Verdict)>();
     is_shared::<(Error, MasterAnswer, Answer, Fault, Loss, BadInput)>();
     is_shared::<RunError<u8>>();

@@ -8,9 +8,9 @@ use quorumlock::__private::settings::parse_restarts;
 use quorumlock::{Builder, FaultKind, Redlock, Restarts};
 use std::time::Duration;
 
-/// `quorumlock::Clearance` documents the methods.
+/// `quorumlock::__private::Clearance` documents the methods.
 #[pyclass(frozen)]
-pub(crate) struct Clearance(pub(crate) quorumlock::Clearance);
+pub(crate) struct Clearance(pub(crate) quorumlock::__private::Clearance);
 
 #[pymethods]
 impl Clearance {

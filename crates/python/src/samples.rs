@@ -2,7 +2,7 @@
 
 use crate::process::{ProcessLocal, locked, refresh_id};
 use pyo3::prelude::*;
-use quorumlock::samples::{Buffer, METRICS, Metric, Series};
+use quorumlock::__private::samples::{Buffer, METRICS, Metric, Series};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 

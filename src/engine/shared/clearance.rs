@@ -13,7 +13,6 @@ pub(crate) struct Sighting {
 }
 
 /// The result of [`Redlock::clearance`](crate::Redlock::clearance).
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Clearance {
     pub(in crate::engine) sighting: Sighting,

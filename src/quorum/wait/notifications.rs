@@ -32,8 +32,6 @@ pub struct ReleaseTracker {
     notified_by: Members,
     /// The probe master that denied the last attempt, possibly before the release reached it.
     denied_by: Option<usize>,
-    /// We were the probe master's only subscriber at the latest release.
-    alone: bool,
     /// A release happened since the last attempt began, so the holder is unknown.
     released: bool,
 }
@@ -59,7 +57,6 @@ impl ReleaseTracker {
             due: None,
             notified_by: Members::NONE,
             denied_by: None,
-            alone: false,
             released: false,
         }
     }
@@ -110,7 +107,6 @@ impl ReleaseTracker {
 
         let known = self.releases.iter().position(|known| known.name == name);
         let index = known.unwrap_or_else(|| self.track(name));
-        self.alone &= known.is_some();
         let Some(release) = self.releases.get_mut(index) else {
             return;
         };
@@ -144,12 +140,6 @@ impl ReleaseTracker {
         self.releases.len() - 1
     }
 
-    /// Records that this master's latest notification had no other subscriber.
-    #[doc(hidden)] // released, but no driver calls it
-    pub fn handle_alone(&mut self, master: usize) {
-        self.alone |= self.probe == Some(master);
-    }
-
     /// Records that the probed master denied the last attempt.
     ///
     /// If its notification arrives afterwards, the probe may have overtaken the release, so another
@@ -178,19 +168,12 @@ impl ReleaseTracker {
         self.first = None;
         self.notified_by = Members::NONE;
         self.denied_by = None;
-        self.alone = false;
         self.released = false;
     }
 
     /// Whether a release was reported since the last attempt began.
     pub fn is_released(&self) -> bool {
         self.released
-    }
-
-    /// Whether no other waiter was notified of the latest release, so that probing is unnecessary.
-    #[doc(hidden)]
-    pub fn is_alone(&self) -> bool {
-        self.alone
     }
 
     /// When the recorded events call for the next attempt, if they do.

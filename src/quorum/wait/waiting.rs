@@ -51,22 +51,13 @@ pub enum Next {
     GiveUp,
 }
 
-/// How an attempt is sent: [`All`](Self::All) or [`ProbeFirst`](Self::ProbeFirst).
+/// How an attempt is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fanout {
-    #[doc(hidden)]
-    Together,
-    #[doc(hidden)]
-    OneFirst,
-}
-
-// The variants keep their released names, because only a variant can be imported with `use`.
-#[expect(non_upper_case_globals, reason = "they stand for variants")]
-impl Fanout {
-    /// All at the same time.
-    pub const All: Self = Self::Together;
+    /// To all masters at the same time.
+    All,
     /// Probe one master, the same for all clients of the resource, and ask the others if it grants.
-    pub const ProbeFirst: Self = Self::OneFirst;
+    ProbeFirst,
 }
 
 /// One caller's wait for a lock.
@@ -198,11 +189,10 @@ impl Waiting {
             self.hint = None;
         }
 
-        let alone = self.woken && self.tracker.is_alone();
         self.tracker.begin_try();
 
         // The probe master alone must not block a waiter (invariant 3).
-        let ask_all = std::mem::take(&mut self.fan_out_next) || alone;
+        let ask_all = std::mem::take(&mut self.fan_out_next);
         if self.refusals == 0 || self.last || ask_all || !self.retry.probes() {
             self.probed = false;
             self.probe_run = None;

@@ -2,7 +2,8 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
-use quorumlock::config::{MasterList, check_prefix};
+use quorumlock::__private::check_prefix;
+use quorumlock::config::MasterList;
 use quorumlock::{MasterAddress, Redlock};
 
 const CLEAN: [&str; 3] = ["redis://a:1", "redis://b:2", "redis://c:3"];

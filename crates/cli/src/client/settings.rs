@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorumlock::__private::settings::{pair_identity, parse_path, parse_restarts};
 use quorumlock::any::Locks;
-use quorumlock::config::{self, ConfigError, MasterList, Tls};
+use quorumlock::config::{ConfigError, MasterList, Tls};
 use quorumlock::{MasterAddress, Restarts};
 
 use crate::args::Globals;
@@ -231,7 +231,7 @@ fn read_pem(option: &str, file: Option<&Path>) -> Result<Option<String>, Failure
     let Some(file) = file else {
         return Ok(None);
     };
-    let cause = match config::read_file(file) {
+    let cause = match quorumlock::__private::read_file(file) {
         _ if !cfg!(feature = "tls") => {
             "this quorumlock was built without its feature 'tls'".to_owned()
         }
@@ -264,7 +264,7 @@ fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
         .as_deref()
         .filter(|prefix| ends_in_line_break(prefix))
     {
-        config::check_prefix(prefix.as_bytes())
+        quorumlock::__private::check_prefix(prefix.as_bytes())
             .map_err(|error| Failure::bad_input(format!("--prefix: {error}")))?;
     }
     fill(&mut globals.prefix, "PREFIX", prefix_variable)?;
@@ -296,7 +296,7 @@ fn fill<T>(
 }
 
 fn prefix_variable(value: &OsStr) -> Result<OsString, String> {
-    match config::check_prefix(value.as_bytes()) {
+    match quorumlock::__private::check_prefix(value.as_bytes()) {
         Ok(()) => Ok(value.to_owned()),
         // The flag refuses this too.
         Err(error) if ends_in_line_break(value) => Err(error.to_string()),
@@ -315,7 +315,8 @@ pub(crate) fn json_requested() -> bool {
     let value = variable("QUORUMLOCK_JSON")
         .unwrap_or_default()
         .to_ascii_lowercase();
-    !["", "0", "false", "no", "off"].contains(&config::unquote(&value.to_string_lossy()))
+    !["", "0", "false", "no", "off"]
+        .contains(&quorumlock::__private::unquote(&value.to_string_lossy()))
 }
 
 /// A resource's bytes. An empty name is refused here, so that no master is needed to learn that.

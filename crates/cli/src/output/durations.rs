@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorumlock::config::{parse_duration, unquote};
+use quorumlock::__private::unquote;
+use quorumlock::config::parse_duration;
 
 /// Parses a duration, or says how to write one.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {

@@ -300,7 +300,7 @@ fn admit(plan: &Plan, masters: &Fleet) -> Result<(), RunError> {
         let redlock = Redlock::builder()
             .masters(masters.urls())
             .restarts(quorumlock::Restarts::Off)
-            .longest_ttl(plan.setting.longest_ttl)
+            .max_ttl(plan.setting.longest_ttl)
             .connect_timeout(WAIT_TIMEOUT)
             .attempt_timeout(WAIT_TIMEOUT)
             .connect()

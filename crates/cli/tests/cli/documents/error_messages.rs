@@ -45,9 +45,6 @@ fn no_fault_and_no_loss_is_left_out() {
         let text = fs::read_to_string(root().join(file)).unwrap();
         let (_, body) = text.split_once(function).unwrap();
         let body = body.split("\n    }\n").next().unwrap();
-        // This variant remains for compatibility, and nothing produces it.
-        let arms = body.lines().filter(|arm| !arm.contains("BehindOwnUndo"));
-        let body: String = arms.collect();
         let strings = body.split('"').skip(1).step_by(2);
         for words in strings.map(|words| words.split('{').next().unwrap_or(words).trim()) {
             if !words.is_empty() && !page.contains(words) {

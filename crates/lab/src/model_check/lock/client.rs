@@ -136,7 +136,7 @@ impl Client {
             if has(to, master) {
                 round.handle_sent(master.into());
             } else if R::CONFIGURED_QUORUM {
-                let failed = Vote::Failed(ErrorClass::Passing);
+                let failed = Vote::Failed(ErrorClass::Transient);
                 round.handle_vote(master.into(), failed, self.now);
             }
         }

@@ -80,7 +80,7 @@ pub(super) async fn connect(plan: &Plan, masters: &[String]) -> Result<Redlock, 
     let builder = Redlock::builder()
         .masters(masters.iter().map(|address| format!("redis://{address}")))
         .restarts(restarts(plan.setting.restarts))
-        .longest_ttl(plan.setting.longest_ttl)
+        .max_ttl(plan.setting.longest_ttl)
         .attempt_timeout(REPLY_TIMEOUT)
         .long_pause(RETRY_DELAY);
     let redlock = builder.connect().await?;

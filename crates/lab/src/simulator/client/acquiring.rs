@@ -11,7 +11,7 @@ use quorumlock::quorum::{
 };
 use std::time::Duration;
 
-const FAILED: Vote = Vote::Failed(ErrorClass::Passing);
+const FAILED: Vote = Vote::Failed(ErrorClass::Transient);
 /// All clients of a history want the same resource.
 pub(super) const RESOURCE: &[u8] = b"payment:4821";
 
@@ -51,7 +51,7 @@ impl<R: Rules> Client<R> {
     ) -> Stage<R> {
         let fanout = match &mut self.waiting {
             Some(waiting) => waiting.begin_try(now),
-            None => Fanout::Together,
+            None => Fanout::All,
         };
         self.attempts += 1;
         let token = TokenId {
@@ -97,7 +97,7 @@ impl<R: Rules> Client<R> {
         {
             attempt.handle_error(slot, FAILED, now);
         }
-        if fanout == Fanout::OneFirst
+        if fanout == Fanout::ProbeFirst
             && let Some(slot) = probe_master(RESOURCE, admitted, config.masters)
         {
             attempt.probe_first(slot, now.plus(self.rtt.probe_timeout(self.timeout)));
@@ -267,7 +267,7 @@ impl<R: Rules> Client<R> {
 
     /// Updates the round-trip estimate from a decided attempt.
     fn note_round_trip(&mut self, acquiring: &Acquiring<R>, now: Moment) {
-        if acquiring.fanout == Fanout::Together {
+        if acquiring.fanout == Fanout::All {
             self.rtt.handle_round(now.since(acquiring.began));
         }
     }

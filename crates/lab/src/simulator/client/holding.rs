@@ -125,7 +125,7 @@ impl<R: Rules> Holding<R> {
 
     pub(super) fn handle_broken(&mut self, slot: usize, now: Moment) {
         if let Some(extension) = &mut self.extension {
-            extension.handle_answer(slot, Extension::Failed(ErrorClass::Passing), now);
+            extension.handle_answer(slot, Extension::Failed(ErrorClass::Transient), now);
         }
     }
 
@@ -279,7 +279,7 @@ impl<R: Rules> Client<R> {
                 lengthens: R::EXTENSION_LENGTHENS,
             };
             if !self.send(env, slot, call, command) {
-                round.handle_answer(slot, Extension::Failed(ErrorClass::Passing), now);
+                round.handle_answer(slot, Extension::Failed(ErrorClass::Transient), now);
             }
         }
         holding.extension = Some(round);
@@ -380,6 +380,6 @@ fn to_extension(reply: &Reply) -> Extension {
         | Reply::Listening
         | Reply::Found(_)
         | Reply::Full
-        | Reply::NoScript => Extension::Failed(ErrorClass::Passing),
+        | Reply::NoScript => Extension::Failed(ErrorClass::Transient),
     }
 }

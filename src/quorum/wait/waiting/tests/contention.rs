@@ -109,28 +109,6 @@ fn an_outvoted_probe_is_followed_by_one_attempt_on_all_masters() {
     }
 }
 
-/// Only the probe master's subscriber count matters.
-#[test]
-fn the_only_subscriber_does_not_probe() {
-    for (probe, released_again, expected) in [
-        (0, false, Fanout::All),
-        (1, false, Fanout::ProbeFirst),
-        (0, true, Fanout::ProbeFirst),
-    ] {
-        let mut waiting = subscribed();
-        waiting.release_tracker().set_probe_master(Some(probe));
-        release(&mut waiting, 1, at(100));
-        waiting.release_tracker().handle_alone(0);
-        if released_again {
-            release(&mut waiting, 2, at(100));
-        }
-        assert_eq!(waiting.begin_try(at(100)), expected);
-        waiting.handle_refusal(at(101), 0);
-        release(&mut waiting, 3, at(102));
-        assert_eq!(waiting.begin_try(at(102)), Fanout::ProbeFirst);
-    }
-}
-
 #[test]
 fn without_probing_attempts_ask_all_masters() {
     let retry = Retry::default().with_probing(false);
