@@ -1,10 +1,9 @@
 """Runs one load's workers on the `quorumlock` package in PYTHONPATH, and prints what they saw.
 
-Usage: load_client.py LOAD URL. It prints `null` if the package lacks a setting that the load needs.
+Usage: load_client.py LOAD URL.
 """
 
 import asyncio
-import inspect
 import json
 import os
 import random
@@ -128,11 +127,6 @@ class Client:
 def main() -> None:
     name, url = sys.argv[1:]
     load = next(load for load in LOADS if load.name == name)
-    settings = inspect.signature(quorumlock.Redlock).parameters
-    if load.stated_limit is not None and "connection_limit" not in settings:
-        print("null")
-        return
-
     client = Client(load, url)
     threading.excepthook = lambda hook: client.failures.append(repr(hook.exc_value))
 

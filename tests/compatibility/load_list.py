@@ -58,8 +58,8 @@ class Load:
     duration: float = 20
     # Whether the workers are asyncio tasks instead of threads.
     tasks: bool = False
-    # A release that is known to do better, for a reason stated with the load.
-    loses_to: str | None = None
+    # Whether docs/performance.md lists it as failing. Its failures are only measured.
+    is_overload: bool = False
 
 
 def stated(load: Load) -> Load:
@@ -135,12 +135,12 @@ LOADS = (
         "16 pairs of 1 s, two threads",
         (Workers(16, (1,), wait=10, depth=2, between=0.5, nesting="other thread", once=True),),
     ),
-    # The client cannot see this nesting. 0.1.4 served it by turning the queue round, which
-    # starved the oldest jobs of the first loads above.
+    # The client cannot see this nesting. Serving the newest jobs first would help here, but
+    # starve the oldest jobs of the first loads above.
     Load(
         "100 pairs of 1 s, two threads",
         (Workers(100, (1,), wait=45, depth=2, nesting="other thread", once=True),),
-        loses_to="0.1.4",
+        is_overload=True,
     ),
     Load("24 workers, 3 inner jobs each", (Workers(24, (0.2,), wait=20, depth=2, rounds=3),)),
     OWNERS,
@@ -215,9 +215,9 @@ LOADS = (
         stated_limit=4,
     ),
     SHORT_WAITS,
-    # With four places, the short waits can run out. 0.1.4 served them by letting any newer wait
-    # displace an older one, which starves the waits of TURNS and RETRIES.
-    replace(SHORT_WAITS, name=f"{SHORT_WAITS.name}, limit of 8", stated_limit=8, loses_to="0.1.4"),
+    # With four places, the short waits can run out. Letting any newer wait displace an older one
+    # would serve them, but starve the waits of TURNS and RETRIES.
+    replace(SHORT_WAITS, name=f"{SHORT_WAITS.name}, limit of 8", stated_limit=8, is_overload=True),
     Load(
         "8 names in turns of 2 s, 4 of 0.1 s",
         (Workers(8, (0.05,), wait=20), Workers(4, (0.5,), wait=20, prefix="fast")),

@@ -7,7 +7,6 @@ another database, so the two share a connection limit and can be counted separat
 import contextlib
 import hmac
 import json
-import os
 import subprocess
 import sys
 import tempfile
@@ -53,30 +52,25 @@ class Server:
         self.admin.execute("CREATE DATABASE locks")
         self.rival_logins = 0
 
-    def run(self, load: Load, package: Path) -> Result | None:
-        """Returns `None` if this version cannot run the load."""
+    def run(self, load: Load) -> Result:
         self.admin.execute(f"ALTER USER app CONNECTION LIMIT {load.role_limit:d}".encode())
         logins_before = self.logins()
 
         with self.rivals(load):
-            result = self.run_client(load, package)
+            result = self.run_client(load)
 
-        if result is not None:
-            result.logins = self.logins() - logins_before
+        result.logins = self.logins() - logins_before
         return result
 
-    def run_client(self, load: Load, package: Path) -> Result | None:
+    def run_client(self, load: Load) -> Result:
         url = self.url.replace("/postgres?user=postgres", "/locks?user=app")
         command = [sys.executable, str(Path(__file__).with_name("load_client.py")), load.name, url]
-        environment = os.environ | {"PYTHONPATH": str(package)}
         result = Result()
         with (
             tempfile.TemporaryFile("w+") as report,
             tempfile.TemporaryFile("w+") as log,
             # Linux may share the CPU by session. In one, the clients would delay each other.
-            subprocess.Popen(
-                command, env=environment, stdout=report, stderr=log, start_new_session=True
-            ) as client,
+            subprocess.Popen(command, stdout=report, stderr=log, start_new_session=True) as client,
         ):
             while client.poll() is None:
                 self.sample(result)
@@ -87,7 +81,7 @@ class Server:
             if client.returncode != 0:
                 raise ChildProcessError(f"the client of {load.name!r} failed:\n{log.read()}")
             figures = json.load(report)
-        return None if figures is None else replace(result, **figures)
+        return replace(result, **figures)
 
     def sample(self, result: Result) -> None:
         sessions = self.count("pg_stat_activity WHERE datname = 'locks' AND usename = 'app'")
