@@ -8,6 +8,8 @@
 # One selection for nearly everything, so that dependencies are compiled once. Plain `cargo test` resolves
 # the same features, and so shares that build.
 all=(--workspace --all-features)
+# The tests that the step `build` compiles: by default, all. tests/compatibility/last_release.py narrows them.
+test_targets=()
 # The simulations and model checks take seconds when optimized, and minutes otherwise.
 lab=(--profile simulation -p quorumlock-lab --lib)
 histories=(--profile histories -p quorumlock --features testing --lib)
@@ -55,7 +57,7 @@ step_servers() {
 step_build() {
   .ci/tool cargo-nextest
   cargo metadata --format-version 1 --all-features >"$state/cargo.json"
-  cargo nextest list "${all[@]}" --list-type binaries-only --message-format json >"$state/binaries.json"
+  cargo nextest list "${all[@]}" "${test_targets[@]}" --list-type binaries-only --message-format json >"$state/binaries.json"
 }
 
 # Each name in a nextest filter must match, or a renamed test would drop out of the filter unnoticed.
@@ -77,7 +79,7 @@ step_rustdoc() { RUSTDOCFLAGS="-D warnings" cargo doc "${all[@]}" --no-deps --li
 step_doctests() { cargo_test --quiet "${all[@]}" --doc; }
 ordinary_tests() { echo "not $(marked "${long[@]}") & not test(/^simulation::/)"; }
 step_marked_tests() { run_tests "$(ordinary_tests)" only; }
-# With and without marks, under nextest. tests/compatibility/last_release.py calls this step of a release.
+# With and without marks, under nextest.
 step_tests() { run_tests "$(ordinary_tests)"; }
 step_client_simulation() { cargo_test "${histories[@]}" simulation::; }
 
@@ -148,12 +150,11 @@ step_control_plane() { kubernetes control-plane; }
 parts=(
   'matrices: other_libraries wide_servers interop wide_tests wide_python newest_python delayed_master'
   'servers: all_on_newer_servers oldest_server soak'
-  'releases: last_release public_api release_binary'
-  'differences: same_stories same_loads'
+  'releases: last_release public_api release_binary same_stories'
   'laboratory: simulations searches playground'
   'random: client_search wide_properties fuzzing'
   'mutations: planted_mutations'
-  'speed: benchmarks comparison distant grey allocations rslock_report_card python_benchmark'
+  'speed: benchmarks comparison distant grey allocations rslock_report_card python_benchmark steady_loads'
   'packaging: no_crypto_provider book python_installs image each_feature oldest_rust verified_packages dependencies'
   'platforms: workflows platforms arm64'
   'newcomer: debian'
@@ -206,7 +207,6 @@ step_last_release() {
   sed -n '/runs in --long/d; s/^| skipped: \([^ ]*\) .*/\1/p' "$state/last_release" >>"$state/skipped"
 }
 step_same_stories() { tests/compatibility/compare; }
-step_same_loads() { target/python/venv/bin/python tests/compatibility/loads.py; }
 step_public_api() { tests/compatibility/release api; }
 step_soak() { cargo run --release -- study soak --for 20m --seed "$(date +%j)"; }
 step_planted_mutations() { cargo_test "${all[@]}" --test repository -- --ignored; }
@@ -219,6 +219,7 @@ step_verified_packages() {
 }
 step_python_installs() { crates/python/dev installs; }
 step_python_benchmark() { crates/python/dev bench --check; }
+step_steady_loads() { crates/python/dev loads; }
 
 step_platforms() { tests/platforms/run 2>&1 | tee -a "$state/results"; }
 step_arm64() { tests/platforms/run arm64 2>&1 | tee -a "$state/results"; }

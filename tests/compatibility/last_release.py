@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Runs the last release's integration tests, unchanged, on the product in the working tree.
+"""Runs the programs of the last release's manual and examples, unchanged, on the working tree.
 
-The release's own `check` runs them, so that release decides which of its tests are long.
-Only the tests in may-fail.txt may fail.
+It takes the manual, the examples and the tests that run them from git. That release's other tests
+are left out, since they may rely on private details. Only the tests in may-fail.txt may fail.
 """
 
 import argparse
@@ -20,15 +20,36 @@ from xml.etree import ElementTree
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 TREE = ROOT / "target/last-release"
-# The report of each step of the release's `check`.
+# The report of each step of `check` whose tests may-fail.txt can name.
 REPORTS = {
     "tests": TREE / "target/nextest/last-release/junit.xml",
     "python": TREE / "target/pytest.xml",
 }
 REASONS = ("wording", "private detail", "corrected result", "new feature")
-# The tests, their runner, and what they read. Everything else is today's, including nextest's
-# schedule: which tests can share the cores depends on what the product costs.
-RELEASED = re.compile(r"((crates/\w+/)?tests|docker|docs|examples|\.ci)/.*|check|[^/]*\.md")
+# What comes from the release. The product and `check` are today's, and so is conftest.py, which
+# resets private state of the Python package.
+RELEASED = re.compile(
+    r"(?!.*/conftest\.py)((crates/\w+/)?tests|docker|docs|examples)/.*|[^/]*\.md|src/pages\.rs"
+)
+# The release's files of tests. Those that are not `KEPT` are emptied, so `mod` lines need no edit.
+TESTS = re.compile(r"(crates/\w+/)?tests/(.*\.rs|test_\w+\.py)")
+# The tests that run the manual or an example, with the modules that they need and that it quotes.
+KEPT = re.compile(
+    r"""
+      tests/support/.*
+    | tests/redlock/(main|fixture|examples|guide|interrupted|readiness|shards)\.rs
+    | tests/redlock/kinds/(mod|stampede)\.rs
+    | tests/postgres/(main|barriers/(mod|accounts|documents))\.rs
+    | .*/(recipe|axum/main)\.rs
+    | crates/cli/tests/cli/(main|support|postgres|scenario_files|studying|operating/(mod|page))\.rs
+    | crates/cli/tests/cli/documents/(?!error_messages|links|numbers).*
+    | crates/python/tests/test_(
+        applications|django|documentation|migrating|mistakes|readiness
+        |recipes|redelivery|rollout|stampede|streaming
+      )\.py
+    """,
+    re.VERBOSE,
+)
 # How nextest and pytest say that they stopped early. Their reports then lack the other tests.
 ABORTED = re.compile(r" +Summary \[.*\] \d+/\d+ |!!!+ |INTERNALERROR")
 
@@ -59,7 +80,7 @@ def read_may_fail() -> dict[str, str]:
 
 
 def combine(release: str) -> dict[str, File]:
-    """Today's product with the release's tests."""
+    """Today's product with the release's manual, examples and their tests."""
     files = {}
     names = git("ls-files", "-z", "--cached", "--others", "--exclude-standard")
     for name in names.decode().split("\0"):
@@ -70,18 +91,24 @@ def combine(release: str) -> dict[str, File]:
     with tarfile.open(fileobj=io.BytesIO(git("archive", release))) as archive:
         for member in archive:
             if RELEASED.fullmatch(member.name) and (stream := archive.extractfile(member)):
-                files[member.name] = File(stream.read(), member.mode)
+                is_left_out = TESTS.fullmatch(member.name) and not KEPT.fullmatch(member.name)
+                files[member.name] = File(b"" if is_left_out else stream.read(), member.mode)
     return files
 
 
-def select(config: File, expression: str) -> File:
-    """Adds a nextest profile for the integration tests that match."""
+def select(files: dict[str, File], expression: str) -> None:
+    """Makes `check` run the Rust tests that match, and compile none of today's unit tests."""
     profile = f"""
 [profile.last-release]
-default-filter = '''kind(test) & not binary(repository) & ({expression})'''
+default-filter = '''{expression}'''
 junit.path = "junit.xml"
 """
-    return File(config.content + profile.encode(), config.mode)
+    additions = {
+        ".config/nextest.toml": profile,
+        ".ci/check/steps.sh": "test_targets=(--test '*' --example service_test)\n",
+    }
+    for name, text in additions.items():
+        files[name] = File(files[name].content + text.encode(), files[name].mode)
 
 
 def write_tree(files: dict[str, File]) -> None:
@@ -105,7 +132,7 @@ def write_tree(files: dict[str, File]) -> None:
 
 
 def run_check(steps: list[str], keywords: str) -> set[str]:
-    """Returns the failures that the summary of the release's `check` names."""
+    """Returns the failures that the summary of `check` names."""
     for report in REPORTS.values():
         report.unlink(missing_ok=True)
     variables = os.environ | {
@@ -113,6 +140,11 @@ def run_check(steps: list[str], keywords: str) -> set[str]:
         "NEXTEST_PROFILE": "last-release",
         "PYTEST_ADDOPTS": shlex.join([f"--junitxml={REPORTS['python']}", "-k", keywords]),
     }
+    # The tests run the examples' binaries, which Cargo leaves out once test targets are named.
+    build = "cargo build --quiet --workspace --all-features --examples"
+    if subprocess.run(build.split(), cwd=TREE, env=variables).returncode:
+        sys.exit("the last release's examples do not compile")
+
     failed, aborted = {"(no summary)"}, set()
     with subprocess.Popen(
         [TREE / "check", *steps], env=variables, stdout=subprocess.PIPE, errors="replace"
@@ -137,9 +169,9 @@ def read_results(report: Path) -> dict[str, bool]:
 
 
 def judge(steps: list[str], failed: set[str], may_fail: dict[str, str], is_whole: bool) -> bool:
-    faults = [f"the release's check failed in {name}" for name in sorted(failed - set(steps))]
+    faults = [f"check failed in {name}" for name in sorted(failed - REPORTS.keys())]
     results = {}
-    for step in steps:
+    for step in REPORTS.keys() & steps:
         found = read_results(REPORTS[step])
         if not found or (step in failed and all(found.values())):
             faults.append(f"the step `{step}` did not run its tests")
@@ -166,15 +198,15 @@ def main() -> int:
     parser.add_argument("--rust", metavar="FILTER", help="only these tests, as for nextest -E")
     parser.add_argument("--python", metavar="KEYWORDS", help="only these tests, as for pytest -k")
     options = parser.parse_args()
-    # Python goes first: 0.1.7's last test starts a `tail` that outlives it by up to a second, and
-    # its `check` would find that as a leftover process.
+
     parts = {"python": options.python, "tests": options.rust}
     chosen = [step for step, part in parts.items() if part is not None]
-    steps, may_fail = chosen or list(parts), read_may_fail()
+    steps, may_fail = chosen or ["doctests", *parts], read_may_fail()
+
     files = combine(entries("releases.txt")[-1].split()[0])
-    config = ".config/nextest.toml"
-    files[config] = select(files[config], options.rust or "all()")
+    select(files, options.rust or "all()")
     write_tree(files)
+
     failed = run_check(steps, options.python or "")
     return 0 if judge(steps, failed, may_fail, is_whole=not chosen) else 1
 

@@ -1,6 +1,6 @@
-"""Runs the same stories on two versions, and prints each difference.
+"""Runs the same stories on the last release and the working tree, and prints each difference.
 
-Exits with 1 if there is one that tests/compatibility/intended does not list.
+Exits with 1 if there is one that tests/compatibility/intended.txt does not list.
 """
 
 import argparse
@@ -25,15 +25,7 @@ PROGRESS_EVERY = 12
 
 
 def parse_options() -> argparse.Namespace:
-    history = versions.history()
     parser = argparse.ArgumentParser(prog="tests/compatibility/compare", description=__doc__)
-
-    # Earlier releases lack options that the story uses.
-    comparable = history[history.index("607891e") :]
-    old_help = "the oracle; by default, the last release"
-    parser.add_argument("old", nargs="?", default=history[-2], choices=comparable, help=old_help)
-    new_help = "by default `.`, the working tree"
-    parser.add_argument("new", nargs="?", default=history[-1], choices=comparable, help=new_help)
 
     seed_help = "chooses the pairs; by default, a fresh one"
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help=seed_help)
@@ -45,21 +37,12 @@ def parse_options() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def intentions_between(old: str, new: str) -> list[Intention]:
-    """Each release's file lists how its successor differs from it."""
-    history = versions.history()
-    releases = history[history.index(old) : history.index(new)]
-    paths = [versions.COMPATIBILITY / "intended" / f"{release}.txt" for release in releases]
-    return [intention for path in paths for intention in differences.read_intentions(path)]
-
-
 def run_cases(
     options: argparse.Namespace, chosen: list[Case], intentions: list[Intention], scratch: Path
 ) -> list[Findings]:
-    both = [versions.build(name, scratch) for name in (options.old, options.new)]
+    both = [versions.build_last_release(), versions.build_working_tree(scratch / "working-tree")]
     certificates.create(scratch)
-    release = versions.history()[-2] if options.old == versions.WORKING_TREE else options.old
-    files = Files(scratch, versions.COMPATIBILITY / "fixtures" / release)
+    files = Files(scratch, versions.COMPATIBILITY / "fixtures/last-release")
 
     def run_both(case: Case) -> list[Observations]:
         # At the same time, so that both meet the same load.
@@ -116,7 +99,7 @@ def main() -> int:
     options = parse_options()
     try:
         chosen = list(filter(cases.Selector(options.only).matches, cases.generate(options.seed)))
-        intentions = intentions_between(options.old, options.new)
+        intentions = differences.read_intentions(versions.COMPATIBILITY / "intended.txt")
     except (OSError, ValueError) as error:
         print(error, file=sys.stderr)
         return 2
@@ -124,7 +107,7 @@ def main() -> int:
         print(f"the seed {options.seed} has no case with {options.only}", file=sys.stderr)
         return 2
 
-    print(f"comparing {options.old} with {options.new}, --seed {options.seed}", flush=True)
+    print(f"comparing the last release with the working tree, --seed {options.seed}", flush=True)
     with tempfile.TemporaryDirectory() as scratch:
         findings = run_cases(options, chosen, intentions, Path(scratch))
 

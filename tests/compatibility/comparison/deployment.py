@@ -28,7 +28,7 @@ class Files(NamedTuple):
     """The folders that all cases share."""
 
     certificates: Path
-    # The fixtures of the older version, since an upgrade does not change the ACLs.
+    # The last release's fixtures, since an upgrade does not change the ACLs.
     fixtures: Path
 
 

@@ -1,4 +1,4 @@
-"""Builds the command and the Python package of a release, or of the working tree."""
+"""Builds the command and the Python package of the last release, or of the working tree."""
 
 import json
 import shutil
@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 COMPATIBILITY = Path(__file__).resolve().parents[1]
 ROOT = COMPATIBILITY.parents[1]
-WORKING_TREE = "."
 
 
 class Version(NamedTuple):
@@ -18,30 +17,16 @@ class Version(NamedTuple):
     package: Path
 
 
-def releases() -> dict[str, str]:
-    """Returns the version number of each released commit, oldest first."""
-    lines = (COMPATIBILITY / "releases.txt").read_text().splitlines()
-    entries = (line.split() for line in lines if line and not line.startswith("#"))
-    return {commit: number for commit, number, _format in entries}
+def build_last_release() -> Version:
+    return Version("last release", _build_release("binary"), _build_release("python"))
 
 
-def history() -> list[str]:
-    """Returns the names of all versions, oldest first."""
-    return [*releases(), WORKING_TREE]
-
-
-def build(name: str, scratch: Path) -> Version:
-    if name == WORKING_TREE:
-        return _build_working_tree(scratch / "working-tree")
-    return Version(name, _build_release("binary", name), _build_release("python", name))
-
-
-def _build_release(part: str, commit: str) -> Path:
-    printed = subprocess.check_output([COMPATIBILITY / "release", part, commit], text=True)
+def _build_release(part: str) -> Path:
+    printed = subprocess.check_output([COMPATIBILITY / "release", part], text=True)
     return Path(printed.strip())
 
 
-def _build_working_tree(folder: Path) -> Version:
+def build_working_tree(folder: Path) -> Version:
     """Copies the result, so that edits and builds during a run do not change it."""
     # Selecting a test unifies features as ./check does, so that its dependencies are reused.
     selection = "--workspace --all-features --lib --bin quorumlock --test repository"
@@ -56,4 +41,4 @@ def _build_working_tree(folder: Path) -> Version:
     shutil.copytree(sources, package, ignore=shutil.ignore_patterns("*.so"), dirs_exist_ok=True)
     shutil.copy(built / "libquorumlock_python.so", package / "quorumlock/_native.abi3.so")
     shutil.copy(built / "quorumlock", folder)
-    return Version(WORKING_TREE, folder / "quorumlock", package)
+    return Version("working tree", folder / "quorumlock", package)
