@@ -1,4 +1,4 @@
-"""The steady loads on PostgreSQL that loads.py runs. Times are in seconds."""
+"""The steady loads on PostgreSQL that main.py runs. Times are in seconds."""
 
 from dataclasses import dataclass, replace
 from typing import Literal
