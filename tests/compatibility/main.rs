@@ -1,4 +1,4 @@
-//! Data written by release e15418e opens unchanged, as do the fence namespaces of 8a0c2b7
+//! Data written by the first release opens unchanged, as do the fence namespaces of 0.1.2
 //! and the PostgreSQL periods of 0.1.5.
 //!
 //! The fixtures are frozen. They were written by these tests, compiled against the release and run with
