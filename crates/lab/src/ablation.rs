@@ -218,17 +218,6 @@ pub(crate) fn simulator(without: Option<&str>) -> Simulator {
     row.map_or(simulate::<All>, |row| row.1)
 }
 
-/// The first 25 of [`all`] rules. The length is part of the public type, so later rules are only in
-/// [`all`].
-pub const ABLATIONS: [Ablation; 25] = {
-    let (mut first, mut index) = ([ROWS[0].0; 25], 0);
-    while index < first.len() {
-        first[index] = ROWS[index].0;
-        index += 1;
-    }
-    first
-};
-
 type Row = (Ablation, Simulator, fn(&ClientPlan) -> bool);
 
 const ROWS: &[Row] = &[

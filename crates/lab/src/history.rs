@@ -5,10 +5,6 @@ use quorumlock::quorum::{AcquireOutcome, Loss, ReleaseOutcome};
 use std::fmt;
 use std::time::Duration;
 
-// Earlier names of the same items.
-#[doc(hidden)]
-pub use self::{Effect as Deed, EventKind as What, RequestKind as Kind};
-
 /// Identifies an attempt. It stands in for the random owner token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenId {

@@ -105,7 +105,6 @@ impl fmt::Display for Run {
 
 /// The results of a search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Summary {
     /// The number of histories simulated.
     pub histories: u64,

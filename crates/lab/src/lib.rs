@@ -54,7 +54,3 @@ pub mod sweep;
 pub mod time;
 
 pub use simulator::{run, run_into};
-
-// Earlier names of the same modules.
-#[doc(hidden)]
-pub use self::{model_check as exhaust, narrative as telling, rng as draws};

@@ -7,10 +7,6 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use std::time::Duration;
 
-// Earlier names of the same items.
-#[doc(hidden)]
-pub use self::SeededRng as Draws;
-
 /// A deterministic random number generator.
 #[derive(Clone, Debug)]
 pub struct SeededRng(Xoshiro256PlusPlus);

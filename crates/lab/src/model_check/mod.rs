@@ -67,10 +67,6 @@ mod tests;
 pub use report::{CoverageEvent, Finding, Property, Report};
 pub use spec::CheckSpec;
 
-// Earlier names of the same items.
-#[doc(hidden)]
-pub use self::{CheckSpec as Wish, CoverageEvent as Sometimes, Property as Promise};
-
 /// All regular checks, starting with those that remove nothing.
 pub fn all() -> impl Iterator<Item = &'static CheckSpec> {
     let all = || {

@@ -9,7 +9,7 @@ use super::report::{Property, Report};
 use super::rival::Rivals;
 use super::spec::{EVEN, FenceBounds, LockBounds, Space};
 use super::{CheckSpec, CoverageEvent, all, exhaust, find};
-use crate::ablation::ABLATIONS;
+use crate::ablation;
 use crate::claims::{Claim, Verdict};
 
 fn run(check: &CheckSpec) -> Report {
@@ -227,9 +227,7 @@ fn rules_are_called_as_in_the_ablations() {
     let rules = rules.filter(|check| !matches!(check.space, Space::Groups(_) | Space::Rivals(_)));
     let mut count = 0;
     for check in rules {
-        let ablation = ABLATIONS
-            .iter()
-            .find(|ablation| ablation.name == check.name);
+        let ablation = ablation::all().find(|ablation| ablation.name == check.name);
         assert_eq!(
             ablation.map(|ablation| ablation.rule),
             check.without,

@@ -41,17 +41,11 @@ pub use steps::Step;
 pub(crate) use summary::skipped_quarantine;
 pub use summary::{Summary, broken};
 
-// Earlier names of the same items.
-#[doc(hidden)]
-pub use self::{
-    FaultInterval as Trouble, HoldInterval as Belief, KeyInterval as Kept, Narrative as Telling,
-};
-
 use self::exchange::Exchanges;
 use self::narrator::Narrator;
 use crate::claims::Findings;
 use crate::history::History;
-use crate::plan::{FaultKind, Plan};
+use crate::plan::Plan;
 use std::fmt;
 
 /// A readable trace of a history, with the intervals needed to draw its timeline.
@@ -110,18 +104,6 @@ pub(crate) fn narrate_with(
         keys,
         troubles: faults,
     }
-}
-
-/// The earlier name of [`narrate`].
-#[doc(hidden)]
-pub fn tell(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
-    narrate(plan, history, findings)
-}
-
-/// The earlier name of [`targets_of`].
-#[doc(hidden)]
-pub fn struck(kind: FaultKind) -> (Vec<u8>, Vec<u8>) {
-    targets_of(kind)
 }
 
 impl fmt::Display for Narrative {

@@ -308,9 +308,7 @@ fn a_history_that_cannot_be_repeated_gets_no_answer_about_votes() {
 
 #[test]
 fn a_late_request_leaves_a_key_only_where_it_arrived() {
-    let row = crate::ablation::ABLATIONS
-        .iter()
-        .find(|row| row.name == "rollback");
+    let row = crate::ablation::all().find(|row| row.name == "rollback");
     let cut = Fault {
         when: Trigger::Holds(1, Duration::ZERO),
         strike: FaultKind::Cut {

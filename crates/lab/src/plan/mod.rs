@@ -12,13 +12,6 @@ use crate::time::Time;
 use quorumlock::quorum::RestartPolicy;
 use std::time::Duration;
 
-// Earlier names of the same items.
-#[doc(hidden)]
-pub use self::{
-    Direction as Way, FOREVER as FOR_GOOD, FaultKind as Strike, LockStrategy as Recipe,
-    MAX_MASTERS as MOST_MASTERS, Trigger as When,
-};
-
 /// The maximum number of masters in a plan, and of entries in a client's list.
 pub const MAX_MASTERS: usize = 8;
 

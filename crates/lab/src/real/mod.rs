@@ -47,10 +47,6 @@ use std::io;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-// Earlier names of the same items.
-#[doc(hidden)]
-pub use self::RunError as Stuck;
-
 /// The hidden first argument of a client's process.
 const HIDDEN: &str = "@laboratory-client";
 

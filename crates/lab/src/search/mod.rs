@@ -220,7 +220,7 @@ pub(crate) fn search_seeds(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ablation::ABLATIONS;
+    use crate::ablation;
     use crate::rules::All;
     use crate::run_into;
     use quorumlock::quorum::stable_hash;
@@ -329,7 +329,7 @@ mod tests {
     fn one_thread_and_three_find_the_same() {
         let all = run_into::<All>;
         assert_eq!(search(1, all, false), search(3, all, false));
-        let without_rollback = ABLATIONS.iter().find(|row| row.name == "rollback");
+        let without_rollback = ablation::all().find(|row| row.name == "rollback");
         let without_rollback = without_rollback.expect("a row").run;
         let found = search(1, without_rollback, true);
         let (seed, _) = found.first_break().expect("it breaks");

@@ -22,8 +22,7 @@ fn select(name: Option<&str>) -> Result<Vec<&'static CheckSpec>, Failure> {
     let all = model_check::all();
     match name {
         None => Ok(all.filter(|spec| spec.without.is_none()).collect()),
-        // A release accepted `complete` in place of `all`.
-        Some("all" | "complete") => Ok(all.collect()),
+        Some("all") => Ok(all.collect()),
         Some(name) => {
             let names = all.chain(model_check::long()).map(|spec| spec.name);
             let spec = model_check::find(name)
@@ -117,11 +116,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_released_names_select_all_checks() {
+    fn all_adds_the_checks_that_disable_a_rule() {
         let count = |name| select(name).map_or(0, |specs| specs.len());
-        for name in ["all", "complete"] {
-            assert_eq!(count(Some(name)), model_check::all().count(), "{name}");
-            assert!(count(Some(name)) > count(None));
-        }
+        assert_eq!(count(Some("all")), model_check::all().count());
+        assert!(count(Some("all")) > count(None));
     }
 }

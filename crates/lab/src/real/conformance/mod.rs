@@ -49,7 +49,6 @@ pub enum Grade {
 
 /// A check's grade and evidence. Texts can contain anything that the driver printed.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Report {
     /// The result.
     pub grade: Grade,

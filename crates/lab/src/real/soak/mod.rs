@@ -22,10 +22,6 @@ use super::testbed::Testbed;
 use crate::plan::{Barrier, ClientPlan, Jobs, Plan, Setting};
 use std::time::Duration;
 
-// Earlier names of the same items.
-#[doc(hidden)]
-pub use self::Failure as Broke;
-
 /// The number of masters.
 pub const MASTERS: u8 = 5;
 /// The number of competing clients.

@@ -106,7 +106,6 @@ pub(super) struct FaultSpec {
 
 /// A `[[fault]]` table, for display.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct FaultSummary {
     /// Its kind, its targets and any event that triggers it.
     pub label: String,
@@ -118,7 +117,6 @@ pub struct FaultSummary {
 
 /// A moment at which a fault can begin. In the playground, a dragged fault snaps to these.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct SnapPoint {
     /// When the fault would begin.
     pub at: Time,

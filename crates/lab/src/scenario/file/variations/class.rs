@@ -9,7 +9,6 @@ use crate::search::{FAULTS, Found};
 
 /// The faults that a search gives a scenario. All but `Own` replace those that it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FaultClass {
     /// The scenario's own faults. If it has any, links are also cut.
     Own,
@@ -82,7 +81,6 @@ impl FaultClass {
 
 /// Whether a scenario's settings survive one class of faults.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Examination {
     /// The faults that were tried.
     pub class: FaultClass,
@@ -102,7 +100,6 @@ pub struct Examination {
 
 /// Whether one claim survives one class of faults.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ClaimResult {
     /// The claim.
     pub claim: Claim,

@@ -42,7 +42,6 @@ pub struct Variations<'a> {
 
 /// A variation that breaks a claim, and needs every one of its changes to do so.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Counterexample {
     /// The seed of the variation that it was shrunk from.
     pub seed: u64,
