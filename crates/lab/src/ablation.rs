@@ -34,7 +34,7 @@ pub enum Place {
     Among(World, &'static str),
     /// The model check named after the ablation, and the reason that random search fails.
     Exhaustive(&'static str),
-    /// The named scenario. Its [twin](crate::scenario::Scenario::twin) has the rule enabled.
+    /// The named scenario. Its [twin](crate::scenario::ScenarioFile::twin) has the rule enabled.
     Scenario(&'static str),
 }
 
@@ -42,7 +42,7 @@ impl Ablation {
     /// Searches up to `seeds` histories without the rule, stopping at the first violation.
     ///
     /// Returns `None` if the violation needs a [model check](crate::model_check::find) or a
-    /// [scenario](crate::scenario::find) instead.
+    /// [scenario](crate::scenario::file) instead.
     pub fn search(
         &self,
         seeds: u64,
@@ -379,10 +379,10 @@ mod tests {
             let Place::Scenario(name) = row.found else {
                 continue;
             };
-            let scenario = scenario::find(name).expect(name);
+            let scenario = scenario::file(name).expect(name);
             let (claim, _) = scenario.expected[0];
-            let twin = scenario::find(scenario.twin).expect(scenario.twin);
-            let verdicts = [scenario, twin].map(|of| of.run(None).findings.verdict(claim));
+            let twin = scenario::file(&scenario.twin).expect(name);
+            let verdicts = [scenario, twin].map(|of| of.run().findings.verdict(claim));
             assert_eq!(verdicts, [Verdict::Broken, Verdict::Upheld], "{name}");
         }
     }

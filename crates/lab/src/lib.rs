@@ -8,8 +8,8 @@
 //! use quorumlock_lab::claims::{Claim, Verdict};
 //! use quorumlock_lab::scenario;
 //!
-//! let paused = scenario::find("payment-paused-holder").ok_or("no such scenario")?;
-//! let findings = paused.run(None).findings;
+//! let paused = scenario::file("payment-paused-holder").ok_or("no such scenario")?;
+//! let findings = paused.run().findings;
 //! assert_eq!(findings.verdict(Claim::OneHolder), Verdict::Upheld);
 //! assert_eq!(findings.verdict(Claim::Once), Verdict::Broken);
 //! # Ok::<(), &str>(())

@@ -205,8 +205,8 @@ fn every_event_and_every_message_belongs_to_one_step_whatever_happens() {
 
 /// A scenario's settings and trace, as printed.
 fn scenario(name: &str) -> String {
-    let scenario = crate::scenario::find(name).expect(name);
-    let outcome = scenario.run(None);
+    let scenario = crate::scenario::file(name).expect(name);
+    let outcome = scenario.run();
     let narrative = narrate(&outcome.plan, &outcome.history, &outcome.findings);
     format!("{}\n{narrative}", setting(&outcome.plan))
 }

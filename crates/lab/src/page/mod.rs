@@ -398,18 +398,14 @@ mod tests {
 
     #[test]
     fn the_axis_repeats_no_label() {
-        for scenario in crate::scenario::all() {
-            let page = scenario.page(&scenario.run(None), "");
+        for (name, _, scenario) in crate::scenario::files() {
+            let page = scenario.page(&scenario.run(), "");
             let ticks = page
                 .lines()
                 .filter(|line| line.contains("<span class=\"tick"));
             let labels: Vec<_> = ticks.map(|tick| tick.split('>').nth(1)).collect();
             let unique: std::collections::BTreeSet<_> = labels.iter().collect();
-            assert!(
-                unique.len() > 1 && unique.len() == labels.len(),
-                "{}",
-                scenario.name
-            );
+            assert!(unique.len() > 1 && unique.len() == labels.len(), "{name}");
         }
     }
 

@@ -40,7 +40,7 @@ use self::testbed::Testbed;
 use crate::claims::Judge;
 use crate::narrative::narrate;
 use crate::plan::{Plan, Setting};
-use crate::scenario::{Outcome, Scenario};
+use crate::scenario::{self, Outcome, ScenarioFile};
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
@@ -70,21 +70,20 @@ pub fn hidden_mode(arguments: &[OsString]) -> Option<ExitCode> {
     })
 }
 
-/// The scenarios that can run on real servers, in reading order.
-pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    crate::scenario::all().filter(|scenario| find(scenario.name).is_some())
+/// The scenarios that can run on real servers, with their names, in reading order.
+pub fn all() -> impl Iterator<Item = (&'static str, &'static ScenarioFile)> {
+    scenario::files().filter_map(|(name, _, file)| find(name).map(|_| (name, file)))
 }
 
-/// Runs a scenario on real servers.
+/// Runs the built-in scenario of this name on real servers.
 ///
 /// # Errors
 /// The scenario is not in [`all`], a program is missing, or an expected event did not occur. An
 /// error is not a verdict on the lock.
-pub fn run(scenario: &Scenario) -> Result<Outcome, RunError> {
-    let script = find(scenario.name).ok_or_else(|| {
+pub fn run(name: &str) -> Result<Outcome, RunError> {
+    let script = find(name).ok_or_else(|| {
         RunError::new(format!(
-            "{} cannot run on real servers; it can only be simulated",
-            scenario.name
+            "{name} cannot run on real servers; it can only be simulated"
         ))
     })?;
     let mut testbed = Testbed::start(script.name, script.plan())?;
@@ -109,14 +108,14 @@ const CONCURRENCY: usize = 8;
 ///
 /// # Panics
 /// If `callback` panics.
-pub fn run_each(
-    scenarios: &[&Scenario],
-    callback: impl Fn(&Scenario, Result<Outcome, RunError>) + Sync,
+pub fn run_each<'a>(
+    scenarios: &[(&'a str, &ScenarioFile)],
+    callback: impl Fn(&'a str, &ScenarioFile, Result<Outcome, RunError>) + Sync,
 ) {
     let next = AtomicUsize::new(0);
     let work = || {
-        while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
-            callback(scenario, run(scenario));
+        while let Some((name, file)) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
+            callback(name, file, run(name));
         }
     };
     std::thread::scope(|scope| {
@@ -137,8 +136,8 @@ impl Script {
             clippy::expect_used,
             reason = "a test checks that every script has a scenario"
         )]
-        let scenario = crate::scenario::find(self.name).expect("a scenario with the script's name");
-        let mut plan = (scenario.plan)();
+        let scenario = scenario::file(self.name).expect("a scenario with the script's name");
+        let mut plan = scenario.plan();
         plan.setting.ttl = self.ttl;
         plan.setting.longest_ttl = self.ttl;
         plan.setting.soon = scripts::SOON;

@@ -129,8 +129,8 @@ mod tests {
         let names: BTreeSet<&str> = all().map(|script| script.name).collect();
         assert_eq!(names.len(), all().count());
         for script in all() {
-            let scenario = crate::scenario::find(script.name).expect(script.name);
-            let plan = (scenario.plan)();
+            let scenario = crate::scenario::file(script.name).expect(script.name);
+            let plan = scenario.plan();
             let mut faults = plan.faults.iter();
             assert!(
                 faults.all(|fault| can_inject(fault.strike)),

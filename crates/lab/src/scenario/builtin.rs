@@ -1,39 +1,24 @@
 //! The built-in scenarios: the files in `scenarios/`, embedded in the binary.
 
-use super::{Family, Scenario, ScenarioFile};
+use super::ScenarioFile;
 use std::sync::LazyLock;
 
 fn parse(name: &str, source: &[u8]) -> ScenarioFile {
     ScenarioFile::parse(source).unwrap_or_else(|error| unreachable!("{name}.toml: {error}"))
 }
 
-/// Each file gets a static of its own, because [`Scenario`] holds function pointers, not closures.
+/// Lists each file with its name and the heading of its family.
 macro_rules! embed {
-    ($($family:ident: [$($name:literal,)*])*) => {
-        pub(super) static SCENARIOS: LazyLock<Vec<(Scenario, &ScenarioFile)>> = LazyLock::new(|| vec![$($({
-            static FILE: LazyLock<ScenarioFile> =
-                LazyLock::new(|| parse($name, include_bytes!(concat!("../../scenarios/", $name, ".toml"))));
-            let file = &*FILE;
-            let scenario = Scenario {
-                name: $name,
-                family: Family::$family,
-                twin: &file.twin,
-                title: &file.title,
-                story: &file.story,
-                assumption: &file.assumption,
-                told_by: &file.source,
-                plan: || FILE.plan(),
-                run: |plan, history| FILE.simulate(plan, history),
-                expected: &file.expected,
-            };
-            (scenario, file)
-        },)*)*]);
+    ($($family:literal: [$($name:literal,)*])*) => {
+        pub(super) static FILES: LazyLock<Vec<(&str, &str, ScenarioFile)>> = LazyLock::new(|| {
+            vec![$($(($name, $family, parse($name, include_bytes!(concat!("../../scenarios/", $name, ".toml")))),)*)*]
+        });
     };
 }
 
 // In reading order.
 embed! {
-    Payment: [
+    "The payment story": [
         "payment-no-lock",
         "payment-no-ttl",
         "payment-two-commands",
@@ -50,7 +35,7 @@ embed! {
         "payment-fenced-writes",
         "payment-idempotency-key",
     ]
-    Debate: [
+    "The debate of 2016": [
         "kleppmann-1-pause",
         "kleppmann-1-fenced",
         "antirez-1-token",
@@ -70,7 +55,7 @@ embed! {
         "fencing-counters",
         "fencing-counter-lost",
     ]
-    Restarts: [
+    "Masters that forget": [
         "restart-without-quarantine",
         "restart-with-quarantine",
         "restart-of-all",
@@ -84,7 +69,7 @@ embed! {
         "stale-primary-confirmed",
         "replica-returns",
     ]
-    Clocks: [
+    "Clocks": [
         "clock-forward",
         "clock-forward-one",
         "clock-apart",
@@ -96,7 +81,7 @@ embed! {
         "suspended-counted",
         "suspended-unseen",
     ]
-    Network: [
+    "The network": [
         "split-votes-left",
         "split-votes",
         "late-set",
@@ -110,7 +95,7 @@ embed! {
         "majority-cut",
         "minority-cut",
     ]
-    Lists: [
+    "Lists of masters": [
         "listed-twice",
         "listed-once",
         "listed-twice-extended",
@@ -119,19 +104,6 @@ embed! {
         "list-two-added",
         "list-one-added",
     ]
-}
-
-/// Files that have no [`Scenario`], by topic. Its plan describes only an exclusive lock, and
-/// [`Family`] is exhaustive, so it cannot gain a topic.
-macro_rules! embed_files {
-    ($($topic:literal: [$($name:literal,)*])*) => {
-        pub(super) static OTHERS: LazyLock<Vec<(&str, &str, ScenarioFile)>> = LazyLock::new(|| {
-            vec![$($(($name, $topic, parse($name, include_bytes!(concat!("../../scenarios/", $name, ".toml")))),)*)*]
-        });
-    };
-}
-
-embed_files! {
     "Permits, read locks and periods": [
         "permits",
         "counted-permits",

@@ -1,27 +1,34 @@
 //! Every scenario reaches its verdicts for any seed and has a twin with a different outcome.
 
 use super::*;
-use crate::ablation::NoDrift;
+use crate::ablation;
+use crate::claims::{Claim, Verdict};
 use crate::narrative::narrate;
 use crate::plan::Trigger;
 use crate::rules::All;
 use crate::run_into;
 use std::collections::BTreeSet;
 
+fn run_seed(scenario: &ScenarioFile, seed: u64) -> Outcome {
+    let mut scenario = scenario.clone();
+    scenario.seed = seed;
+    scenario.run()
+}
+
 /// The seed changes delays, backoff and interleaving, but never a verdict.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn every_scenario_comes_to_the_verdicts_expected_for_any_seed() {
     let mut wrong = Vec::new();
-    for scenario in all() {
+    for (name, _, scenario) in files() {
         for seed in 0..200 {
-            let findings = scenario.run(Some(seed)).findings;
+            let findings = run_seed(scenario, seed).findings;
             if !scenario.is_as_expected(&findings) {
                 let found = scenario.expected.iter().map(|(claim, _)| *claim);
                 let found: Vec<_> = found
                     .map(|claim| (claim, findings.verdict(claim)))
                     .collect();
-                wrong.push(format!("{} with seed {seed}: {found:?}", scenario.name));
+                wrong.push(format!("{name} with seed {seed}: {found:?}"));
                 break;
             }
         }
@@ -32,16 +39,14 @@ fn every_scenario_comes_to_the_verdicts_expected_for_any_seed() {
 /// A scenario that credits a rule must fail when that rule is disabled.
 #[test]
 fn scenario_fails_without_the_rule_it_credits() {
-    let broken_without = |name: &str, run: fn(&Plan, &mut History), claim| {
-        let scenario = find(name).expect(name);
+    for name in ["drift-within", "antirez-3-slewed"] {
+        let mut scenario = file(name).expect(name).clone();
+        scenario.without = ablation::all().find(|rule| rule.name == "drift");
         for seed in 0..200 {
-            let findings = Scenario { run, ..*scenario }.run(Some(seed)).findings;
-            let verdict = findings.verdict(claim);
+            let verdict = run_seed(&scenario, seed).findings.verdict(Claim::OneHolder);
             assert_eq!(verdict, Verdict::Broken, "{name} with seed {seed}");
         }
-    };
-    broken_without("drift-within", run_into::<NoDrift>, Claim::OneHolder);
-    broken_without("antirez-3-slewed", run_into::<NoDrift>, Claim::OneHolder);
+    }
 }
 
 #[test]
@@ -63,13 +68,14 @@ fn a_fenced_read_prevents_the_second_charge_that_fenced_writes_allow() {
 /// Covers every claim, not only those that the scenario lists.
 #[test]
 fn where_all_assumptions_are_kept_nothing_at_all_breaks() {
-    let within_assumptions = all().filter(|scenario| scenario.assumption.starts_with("all hold"));
+    let within_assumptions =
+        files().filter(|(.., scenario)| scenario.assumption.starts_with("all hold"));
     let mut count = 0;
-    for scenario in within_assumptions {
+    for (name, _, scenario) in within_assumptions {
         for seed in 0..50 {
-            let findings = scenario.run(Some(seed)).findings;
+            let findings = run_seed(scenario, seed).findings;
             let broken: Vec<Claim> = findings.all_broken().collect();
-            assert_eq!(broken, [], "{} with seed {seed}", scenario.name);
+            assert_eq!(broken, [], "{name} with seed {seed}");
         }
         count += 1;
     }
@@ -107,17 +113,20 @@ fn what_nothing_threatened_is_unknown() {
     }
 }
 
+/// Each of these isolates one flaw of a design, or shows Redlock at work.
 #[test]
-fn files_without_a_family_reach_their_verdicts_and_differ_from_their_twins() {
-    for (name, _, original) in files().skip(all().count()) {
+fn other_kinds_of_lock_and_the_basics_break_only_by_a_flaw() {
+    let families = ["Permits, read locks and periods", "The basics"];
+    let scenarios = Vec::from_iter(files().filter(|(_, family, _)| families.contains(family)));
+    assert!(scenarios.len() > 10);
+
+    for (name, _, original) in scenarios {
         let twin = file(&original.twin).expect(name);
         assert_ne!(twin.expected[0], original.expected[0], "{name}");
         for seed in 0..50 {
-            let mut copy = original.clone();
-            copy.seed = seed;
-            let findings = copy.run().findings;
+            let findings = run_seed(original, seed).findings;
             assert!(
-                copy.is_as_expected(&findings),
+                original.is_as_expected(&findings),
                 "{name} {seed}: {findings:?}"
             );
             assert!(
@@ -130,23 +139,24 @@ fn files_without_a_family_reach_their_verdicts_and_differ_from_their_twins() {
 
 #[test]
 fn no_verdict_expected_is_unknown() {
-    for scenario in all() {
-        assert!(!scenario.expected.is_empty(), "{}", scenario.name);
+    for (name, _, scenario) in files() {
+        assert!(!scenario.expected.is_empty(), "{name}");
         let known = |(_, verdict): &(Claim, Verdict)| *verdict != Verdict::Unknown;
-        assert!(scenario.expected.iter().all(known), "{}", scenario.name);
+        assert!(scenario.expected.iter().all(known), "{name}");
     }
 }
 
 #[test]
 fn every_scenario_has_a_twin_that_ends_differently() {
-    for scenario in all() {
-        let twin = find(scenario.twin).expect(scenario.name);
-        assert_eq!(twin.family, scenario.family, "{}", scenario.name);
+    for (name, family, scenario) in files() {
+        let twin = files().find(|(other, ..)| *other == scenario.twin);
+        let (_, twin_family, twin) = twin.expect(name);
+        assert_eq!(twin_family, family, "{name}");
         let differs = |(claim, verdict): &(Claim, Verdict)| {
             let other = twin.expected.iter().find(|(other, _)| other == claim);
             other.is_some_and(|(_, other)| other != verdict)
         };
-        assert!(scenario.expected.iter().any(differs), "{}", scenario.name);
+        assert!(scenario.expected.iter().any(differs), "{name}");
     }
 }
 
@@ -154,33 +164,26 @@ fn every_scenario_has_a_twin_that_ends_differently() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn the_headline_is_what_the_story_is_about() {
-    for scenario in all() {
+    for (name, _, scenario) in files() {
         for seed in 0..50 {
             let Outcome {
                 plan,
                 history,
                 findings,
-            } = scenario.run(Some(seed));
+            } = run_seed(scenario, seed);
             let breaks = narrate(&plan, &history, &findings).summary.breaks;
             if let Some((claim, _)) = breaks.first() {
                 let expected = scenario.expected.contains(&(*claim, Verdict::Broken));
-                assert!(expected, "{} with seed {seed}: {claim}", scenario.name);
+                assert!(expected, "{name} with seed {seed}: {claim}");
             }
         }
     }
 }
 
 #[test]
-fn names_are_unique_and_families_stand_together() {
-    let names: BTreeSet<&str> = all().map(|scenario| scenario.name).collect();
-    assert_eq!(names.len(), all().count());
-    assert!(all().map(|scenario| scenario.family).is_sorted());
-    for scenario in all() {
-        assert_eq!(
-            find(scenario.name).map(|found| found.title),
-            Some(scenario.title)
-        );
-    }
+fn names_are_unique() {
+    let names: BTreeSet<&str> = files().map(|(name, ..)| name).collect();
+    assert_eq!(names.len(), files().count());
 }
 
 #[test]
@@ -191,14 +194,13 @@ fn every_file_is_embedded() {
 
 #[test]
 fn stories_are_short() {
-    let sentences = |scenario: &Scenario| {
+    let sentences = |scenario: &ScenarioFile| {
         let ends = [". ", "? ", "! "].map(|end| scenario.story.matches(end).count());
         ends.iter().sum::<usize>() + 1
     };
-    let is_long = |scenario: &&Scenario| !(3..=7).contains(&sentences(scenario));
-    let wrong: Vec<&str> = all()
-        .filter(is_long)
-        .map(|scenario| scenario.name)
+    let wrong: Vec<&str> = files()
+        .filter(|(.., scenario)| !(3..=7).contains(&sentences(scenario)))
+        .map(|(name, ..)| name)
         .collect();
     assert!(wrong.is_empty(), "{wrong:?}");
 }

@@ -99,9 +99,9 @@ const RUNS: [(&str, &str); 3] = [
 
 /// The page that `quorumlock study run NAME --page FILE` writes.
 fn run(name: &str) -> String {
-    let scenario = scenario::find(name).expect("it is there");
+    let scenario = scenario::file(name).expect("it is there");
     let replay = format!("quorumlock study run {name} --seed 1");
-    scenario.page(&scenario.run(None), &replay)
+    scenario.page(&scenario.run(), &replay)
 }
 
 fn sweep() -> String {

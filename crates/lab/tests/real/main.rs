@@ -7,7 +7,7 @@
 use quorumlock_lab::claims::{Claim, Verdict};
 use quorumlock_lab::narrative::narrate;
 use quorumlock_lab::real::{self, RunError, soak};
-use quorumlock_lab::scenario::{Outcome, Scenario};
+use quorumlock_lab::scenario::{Outcome, ScenarioFile};
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
@@ -31,24 +31,20 @@ fn main() -> ExitCode {
         !has_flag("--ignored") && (words.is_empty() || words.iter().any(matches))
     };
     if has_flag("--list") {
-        let names = real::all()
-            .map(|scenario| scenario.name)
-            .chain(["a_short_soak"]);
+        let names = real::all().map(|(name, _)| name).chain(["a_short_soak"]);
         for name in names.filter(|name| is_wanted(name)) {
             println!("{name}: test");
         }
         return ExitCode::SUCCESS;
     }
-    let scenarios: Vec<&Scenario> = real::all()
-        .filter(|scenario| is_wanted(scenario.name))
-        .collect();
+    let scenarios: Vec<_> = real::all().filter(|(name, _)| is_wanted(name)).collect();
     let failed = AtomicUsize::new(0);
-    real::run_each(&scenarios, |scenario, outcome| {
-        match compare(scenario, outcome) {
-            Ok(()) => println!("test {} ... ok", scenario.name),
+    real::run_each(&scenarios, |name, scenario, outcome| {
+        match compare(name, scenario, outcome) {
+            Ok(()) => println!("test {name} ... ok"),
             Err(why) => {
                 failed.fetch_add(1, Ordering::Relaxed);
-                println!("test {} ... FAILED\n{why}", scenario.name);
+                println!("test {name} ... FAILED\n{why}");
             }
         }
     });
@@ -96,10 +92,14 @@ fn a_short_soak() -> Result<(), String> {
 }
 
 /// Checks that both the real run and a simulation reach the scenario's expected verdicts.
-fn compare(scenario: &Scenario, outcome: Result<Outcome, RunError>) -> Result<(), String> {
+fn compare(
+    name: &str,
+    scenario: &ScenarioFile,
+    outcome: Result<Outcome, RunError>,
+) -> Result<(), String> {
     let real = outcome.map_err(|error| error.to_string())?;
-    write_page(scenario, &real).map_err(|error| error.to_string())?;
-    let simulated = scenario.run(None).findings;
+    write_page(name, scenario, &real).map_err(|error| error.to_string())?;
+    let simulated = scenario.run().findings;
     let differs = |(claim, expected): &&(Claim, Verdict)| {
         [real.findings.verdict(*claim), simulated.verdict(*claim)] != [*expected; 2]
     };
@@ -115,10 +115,10 @@ fn compare(scenario: &Scenario, outcome: Result<Outcome, RunError>) -> Result<()
 }
 
 /// Saves the run's HTML page next to those of the simulations, for manual inspection.
-fn write_page(scenario: &Scenario, real: &Outcome) -> std::io::Result<()> {
+fn write_page(name: &str, scenario: &ScenarioFile, real: &Outcome) -> std::io::Result<()> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pages/real");
     std::fs::create_dir_all(&folder)?;
-    let replay = format!("quorumlock study real {}", scenario.name);
+    let replay = format!("quorumlock study real {name}");
     let text = scenario.page(real, &replay);
-    std::fs::write(folder.join(format!("{}.html", scenario.name)), text)
+    std::fs::write(folder.join(format!("{name}.html")), text)
 }

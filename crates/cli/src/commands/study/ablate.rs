@@ -139,9 +139,9 @@ fn by_search(row: &Ablation, seeds: u64) -> Found {
 
 /// Runs the named scenario and checks its primary claim.
 fn by_scenario(name: &str) -> Found {
-    let broken = scenario::find(name).and_then(|scenario| {
+    let broken = scenario::file(name).and_then(|scenario| {
         let (claim, _) = scenario.expected.first()?;
-        let findings = scenario.run(None).findings;
+        let findings = scenario.run().findings;
         findings.broken(*claim)?;
         Some((claim.name(), broken_words(*claim).to_lowercase()))
     });

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 use quorumlock_lab::claims::Findings;
 use quorumlock_lab::real;
-use quorumlock_lab::scenario::Scenario;
+use quorumlock_lab::scenario;
 use serde_json::json;
 
 use super::progress::Progress;
@@ -22,27 +22,25 @@ pub(super) fn real(args: &RealArgs) -> Result<Answer, Failure> {
     let Some(name) = &args.name else {
         return Ok(all());
     };
-    let file = quorumlock_lab::scenario::file(name);
-    let Some((scenario, file)) = real::all().find(|scenario| scenario.name == name).zip(file)
-    else {
-        if file.is_some() {
+    let Some((_, scenario)) = real::all().find(|(other, _)| other == name) else {
+        if scenario::file(name).is_some() {
             let message = format!(
                 "'{name}' cannot run on real servers; simulate it with: quorumlock study run {name}"
             );
             return Err(Failure::bad_input(message));
         }
-        let names = real::all().map(|scenario| scenario.name);
+        let names = real::all().map(|(name, _)| name);
         return Err(unknown("real-server scenario", name, names));
     };
-    let outcome = real::run(scenario).map_err(|error| {
+    let outcome = real::run(name).map_err(|error| {
         let message = format!("'{name}' failed to run: {error}");
         Failure::new("system", Exit::Other, message)
     })?;
     let replay = format!("quorumlock study real {name}");
-    let mut json = verdicts_json(scenario.name, scenario.expected, &outcome.findings);
+    let mut json = verdicts_json(name, &scenario.expected, &outcome.findings);
     json["replay"] = json!(replay);
     let answer = Answer {
-        text: format_report(file, &outcome, args.full, "On real servers", &replay),
+        text: format_report(scenario, &outcome, args.full, "On real servers", &replay),
         json: Some(json),
         ..Answer::only(verdict(scenario.is_as_expected(&outcome.findings)))
     };
@@ -52,31 +50,28 @@ pub(super) fn real(args: &RealArgs) -> Result<Answer, Failure> {
 
 /// Every scenario's verdicts, a line each.
 fn all() -> Answer {
-    let scenarios: Vec<&Scenario> = real::all().collect();
+    let scenarios: Vec<_> = real::all().collect();
     let total = scenarios.len();
     let progress = Progress::begin("scenarios", total.try_into().unwrap_or(u64::MAX));
     let results: Mutex<Vec<RunResult<'_>>> = Mutex::default();
-    real::run_each(&scenarios, |scenario, outcome| {
+    real::run_each(&scenarios, |name, _, outcome| {
         let actual = outcome.map(|outcome| outcome.findings);
         if let Ok(mut results) = results.lock() {
-            results.push((scenario.name, actual.map_err(|error| error.to_string())));
+            results.push((name, actual.map_err(|error| error.to_string())));
             progress.set(results.len().try_into().unwrap_or(u64::MAX));
         }
     });
     drop(progress);
     let results = results.into_inner().unwrap_or_default();
     let (mut text, mut matched, mut json) = (String::new(), 0, Vec::new());
-    for scenario in scenarios {
-        match results.iter().find(|(name, _)| *name == scenario.name) {
+    for (name, scenario) in scenarios {
+        match results.iter().find(|(other, _)| *other == name) {
             Some((_, Ok(findings))) => {
                 matched += usize::from(scenario.is_as_expected(findings));
-                line(
-                    &mut text,
-                    &verdicts(scenario.name, scenario.expected, findings),
-                );
-                json.push(verdicts_json(scenario.name, scenario.expected, findings));
+                line(&mut text, &verdicts(name, &scenario.expected, findings));
+                json.push(verdicts_json(name, &scenario.expected, findings));
             }
-            Some((name, Err(error))) => {
+            Some((_, Err(error))) => {
                 line(&mut text, &format!("BAD {name:34} {error}"));
                 json.push(json!({ "scenario": name, "as_expected": false, "error": error }));
             }

@@ -51,7 +51,7 @@ pub(super) fn list() -> Answer {
 }
 
 fn can_be_real(name: &str) -> bool {
-    real::all().any(|real| real.name == name)
+    real::all().any(|(other, _)| other == name)
 }
 
 /// The names of the built-in scenarios.

@@ -6,7 +6,7 @@ use crate::narrative::{details, narrate, setting};
 use crate::rng::SeededRng;
 use crate::rules::All;
 use crate::run_into;
-use crate::scenario::{all, file, files};
+use crate::scenario::{file, files};
 use crate::search::shrink::shrink;
 use crate::search::{World, draw};
 
@@ -25,12 +25,12 @@ pub(super) fn changed(name: &str, changes: &str) -> (ScenarioFile, Result<Vec<St
 
 #[test]
 fn exported_scenarios_replay_the_same_history() {
-    for scenario in all() {
-        let copy = reparse(file(scenario.name).unwrap());
-        assert_eq!(copy.run().history, scenario.run(None).history, "{copy}");
+    for (_, _, original) in files() {
+        let copy = reparse(original);
+        assert_eq!(copy.run().history, original.run().history, "{copy}");
         assert_eq!(
-            (&*copy.story, &*copy.expected),
-            (scenario.story, scenario.expected)
+            (&copy.story, &copy.expected),
+            (&original.story, &original.expected)
         );
     }
 }
