@@ -3,11 +3,10 @@
 //! Each reduced rule set is a type defined only here, so the library cannot select one. Scenarios
 //! use some of them too.
 
-use crate::history::History;
-use crate::plan::{ClientPlan, LockStrategy, Plan};
+use crate::plan::{ClientPlan, LockStrategy};
 use crate::rules::{All, Rules};
-use crate::search::{FAULTS, Found, Search, World};
-use crate::simulator::{Simulator, run_into, simulate};
+use crate::search::{Found, Search, World, draw};
+use crate::simulator::{Simulator, simulate};
 use quorumlock::quorum::{self, AllFenceRules, FenceRules, Full};
 
 /// A rule that can be disabled.
@@ -19,11 +18,21 @@ pub struct Ablation {
     pub rule: &'static str,
     /// A short description of the behaviour without it.
     pub without: &'static str,
-    /// Runs a plan without it.
-    pub run: fn(&Plan, &mut History),
     /// Which method finds the resulting violation.
     pub found: Place,
+    /// The simulator without it.
+    pub(crate) simulate: Simulator,
+    /// Whether the simulator disables the rule for a client.
+    pub(crate) affects: fn(&ClientPlan) -> bool,
 }
+
+impl PartialEq for Ablation {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for Ablation {}
 
 /// The method that finds an ablation's violation. With all rules enabled, it finds none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +53,7 @@ impl Ablation {
     /// Returns `None` if the violation needs a [model check](crate::model_check::find) or a
     /// [scenario](crate::scenario::file) instead.
     pub fn search(
-        &self,
+        &'static self,
         seeds: u64,
         threads: usize,
         progress: &(dyn Fn(u64) + Sync),
@@ -55,20 +64,11 @@ impl Ablation {
             Place::Exhaustive(_) | Place::Scenario(_) => return None,
         };
         let search = Search {
-            world,
-            faults: FAULTS,
-            run: self.run,
             seeds: 0..seeds,
             stops_at_break: true,
             threads,
         };
-        Some(search.run(progress))
-    }
-
-    /// Whether the simulator disables the rule for this client.
-    pub(crate) fn affects(&self, client: &ClientPlan) -> bool {
-        let row = ROWS.iter().find(|row| row.0.name == self.name);
-        row.is_some_and(|row| (row.2)(client))
+        Some(search.run(&|seed| draw(world, seed).without(Some(self)), progress))
     }
 }
 
@@ -160,7 +160,7 @@ impl FenceRules for AnyLock {
 }
 
 /// An entry of `ROWS` whose violation the default random search finds.
-const fn row<R: Rules>(name: &'static str, rule: &'static str, without: &'static str) -> Row {
+const fn row<R: Rules>(name: &'static str, rule: &'static str, without: &'static str) -> Ablation {
     rare::<R>(name, rule, without, Place::Search)
 }
 
@@ -170,18 +170,15 @@ const fn rare<R: Rules>(
     rule: &'static str,
     without: &'static str,
     found: Place,
-) -> Row {
-    (
-        Ablation {
-            name,
-            rule,
-            without,
-            run: run_into::<R>,
-            found,
-        },
-        simulate::<R>,
-        affects::<R>,
-    )
+) -> Ablation {
+    Ablation {
+        name,
+        rule,
+        without,
+        found,
+        simulate: simulate::<R>,
+        affects: affects::<R>,
+    }
 }
 
 /// Whether this client lacks the rule that `R` disables.
@@ -209,18 +206,10 @@ const FENCES: Place = Place::Exhaustive("the check only matters when the timing 
 
 /// Every rule that can be disabled.
 pub fn all() -> impl Iterator<Item = &'static Ablation> {
-    ROWS.iter().map(|(ablation, ..)| ablation)
+    ROWS.iter()
 }
 
-/// The simulator without this rule, or with all rules.
-pub(crate) fn simulator(without: Option<&str>) -> Simulator {
-    let row = without.and_then(|name| ROWS.iter().find(|row| row.0.name == name));
-    row.map_or(simulate::<All>, |row| row.1)
-}
-
-type Row = (Ablation, Simulator, fn(&ClientPlan) -> bool);
-
-const ROWS: &[Row] = &[
+const ROWS: &[Ablation] = &[
     row::<QuorumOfReached>(
         "configured-quorum",
         "R1",
@@ -395,14 +384,11 @@ mod tests {
             .filter(|world| world.keeps_assumptions())
         {
             let search = Search {
-                world,
-                faults: FAULTS,
-                run: run_into::<All>,
                 seeds: 0..20_000,
                 stops_at_break: false,
                 threads: 2,
             };
-            let found = search.run(&|_| {});
+            let found = search.run(&|seed| draw(world, seed), &|_| {});
             for claim in Claim::ALL {
                 let count = found.of(claim);
                 assert_eq!(

@@ -4,13 +4,12 @@
 //! file's kind of lock and flaw, and draws the clients and faults.
 
 use crate::claims::{Claim, Judge};
-use crate::history::History;
 use crate::narrative::narrate;
-use crate::plan::{Barrier, Fault, FaultKind, Jobs, LockModel, Plan, Trigger};
+use crate::plan::{Barrier, Fault, FaultKind, Jobs, Plan, Trigger};
 use crate::rng::SeededRng;
-use crate::rules::All;
 use crate::scenario::{self, Outcome, ScenarioFile};
 use crate::search::{self, World};
+use crate::simulator;
 use crate::time::Time;
 use std::fmt;
 use std::ops::Range;
@@ -55,12 +54,9 @@ pub const DESIGNS: &[Design] = &[
 pub struct Run(Outcome);
 
 impl Run {
-    fn of(plan: Plan, model: LockModel) -> Self {
-        let mut history = History::default();
-        crate::simulator::simulate::<All>(&plan, &model, &mut history);
-        let findings = Judge::for_model(model)
-            .tolerating_repeats()
-            .judge(&plan, &history);
+    fn of(plan: Plan) -> Self {
+        let history = simulator::run(&plan);
+        let findings = Judge::default().tolerating_repeats().judge(&plan, &history);
         Self(Outcome {
             plan,
             history,
@@ -149,10 +145,10 @@ impl Design {
 
     /// Runs a flawed design's scenario twice: with the flaw, and as shipped.
     pub fn scenario(&self) -> Option<[Run; 2]> {
-        let (file, model) = (self.file(), self.file().model());
-        Some(
-            [Some(model.flaw?), None].map(|flaw| Run::of(file.plan(), LockModel { flaw, ..model })),
-        )
+        let flawed = self.file().plan();
+        let mut shipped = flawed.clone();
+        shipped.model.flaw.take()?;
+        Some([flawed, shipped].map(Run::of))
     }
 
     /// Simulates the random history of one seed.
@@ -165,7 +161,10 @@ impl Design {
             // One bit per client: the third is the only writer.
             model.readers = 0b1011;
         }
-        Run::of(draw(model.period.map(|period| period.length), seed), model)
+        Run::of(Plan {
+            model,
+            ..draw(model.period.map(|period| period.length), seed)
+        })
     }
 
     /// The kinds of fault that the first thousand histories of `seeds` lack.

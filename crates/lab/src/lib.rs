@@ -52,5 +52,3 @@ pub mod search;
 mod simulator;
 pub mod sweep;
 pub mod time;
-
-pub use simulator::{run, run_into};

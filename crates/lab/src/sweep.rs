@@ -10,6 +10,7 @@ use crate::history::{EventKind, History};
 use crate::page::{self, Axis, Chart, Numbers, Spacing};
 use crate::plan::Plan;
 use crate::rng::SeededRng;
+use crate::simulator::run_into;
 use crate::time::Time;
 use std::time::Duration;
 
@@ -31,8 +32,6 @@ pub struct Sweep {
     lines: &'static [&'static str],
     /// Builds the plan for a line and parameter value. The caller sets its seed.
     plan: fn(usize, u32, &mut SeededRng) -> Plan,
-    /// The simulator for a line, instantiated with its rule set.
-    run: fn(usize) -> fn(&Plan, &mut History),
     measure: Measure,
 }
 
@@ -105,7 +104,6 @@ impl Sweep {
         let (mut history, mut judge) = (History::default(), Judge::default());
         let lines = self.lines.iter().enumerate();
         let line = |(line, name): (usize, &&'static str)| {
-            let run = (self.run)(line);
             let points = self.values.iter().map(|value| {
                 let mut tally = Tally::default();
                 for seed in 0..u64::from(each) {
@@ -113,7 +111,7 @@ impl Sweep {
                     // streams.
                     let mut plan = (self.plan)(line, *value, &mut SeededRng::new(!seed));
                     plan.seed = seed;
-                    run(&plan, &mut history);
+                    run_into(&plan, &mut history);
                     tally.note(self.measure, &plan, &history, &mut judge);
                     done += 1;
                 }

@@ -11,7 +11,7 @@ use super::faults::{FaultLog, InjectedFault};
 use super::progress::{Progress, judge_first_use};
 use super::{Claim, Findings, Reason, coverage, limits, orphans, periods};
 use crate::history::{Answer, Effect, EventKind, History, TokenId};
-use crate::plan::{FaultKind, LockModel, MAX_MASTERS, Plan};
+use crate::plan::{FaultKind, MAX_MASTERS, Plan};
 use crate::simulator::exceeds_event_limit;
 use crate::time::Time;
 use quorumlock::quorum::quorum_of;
@@ -20,7 +20,6 @@ use std::time::Duration;
 /// Checks histories against the claims, reusing its buffers between them.
 #[derive(Debug, Default)]
 pub struct Judge {
-    model: LockModel,
     /// See [`tolerating_repeats`](Self::tolerating_repeats).
     tolerates_repeats: bool,
     /// A lower event limit than the simulator's.
@@ -71,18 +70,6 @@ impl Judge {
     pub(crate) fn after(fence: u64) -> Self {
         Self {
             first_fence: fence,
-            model: LockModel {
-                is_real: true,
-                ..LockModel::default()
-            },
-            ..Self::default()
-        }
-    }
-
-    /// Creates a judge for another kind of lock than the exclusive one.
-    pub(crate) fn for_model(model: LockModel) -> Self {
-        Self {
-            model,
             ..Self::default()
         }
     }
@@ -107,7 +94,7 @@ impl Judge {
     pub fn judge(&mut self, plan: &Plan, history: &History) -> Findings {
         self.reset(plan);
         let mut findings = Findings {
-            model: self.model,
+            model: plan.model,
             ..Findings::default()
         };
         // The index of the newest hold that has accessed the resource.
@@ -140,7 +127,7 @@ impl Judge {
                 EventKind::Done(_, Effect::ToAnother(_)) => {
                     findings.mark_broken(Claim::OwnKeysOnly, at, None);
                 }
-                EventKind::Looked { .. } if self.model.period.is_some() => {}
+                EventKind::Looked { .. } if plan.model.period.is_some() => {}
                 EventKind::Looked { token, answer, .. } => {
                     newest = self.note_request(&mut findings, at, (token, answer), false, newest);
                 }
@@ -189,14 +176,14 @@ impl Judge {
         self.orphans
             .judge(plan, history, &self.faults, limit.is_some(), findings);
         self.coverage.find(plan, history, findings);
-        if let Some(period) = self.model.period {
+        if let Some(period) = plan.model.period {
             periods::judge(period, history, findings);
         }
-        if self.model.is_shared() {
+        if plan.model.is_shared() {
             // The history does not record the keys of several holders.
             findings.ignore(&[Claim::OwnKeysOnly, Claim::NothingLeft, Claim::Kept]);
         }
-        if self.model.permits.is_some() {
+        if plan.model.permits.is_some() {
             findings.ignore(&[Claim::InOrder]);
         }
         if let Some(limit) = limit {
@@ -206,12 +193,12 @@ impl Judge {
 
     /// The limit at which the simulator stopped, if it did.
     fn limit_reached(&self, plan: &Plan, history: &History) -> Option<Reason> {
-        if self.model.is_real {
+        if plan.model.is_real {
             None
         } else if self
             .max_events
             .is_some_and(|most| history.events.len() > most)
-            || exceeds_event_limit(&self.model, &history.events)
+            || exceeds_event_limit(&plan.model, &history.events)
         {
             Some(Reason::EventLimit)
         } else {
@@ -247,13 +234,13 @@ impl Judge {
             // Requests stranded on an old connection block no client.
             FaultKind::Strand(..) => Duration::ZERO,
             // A soak test steps clocks back on purpose, which delays expiry by the same amount.
-            FaultKind::SetClock(_, by_ms) if self.model.is_real => {
+            FaultKind::SetClock(_, by_ms) if plan.model.is_real => {
                 Duration::from_millis(by_ms.min(0).unsigned_abs())
             }
             // A step back lengthens the TTL that a waiter reads, but it sleeps one backoff at most.
             FaultKind::SetClock(_, by_ms) => Duration::from_millis(by_ms.min(0).unsigned_abs())
                 .min(quorumlock::quorum::Retry::default().long_pause(u32::MAX, u64::MAX)),
-            _ if !self.model.is_real && limits::is_permanent(kind, now, plan.setting.ends) => {
+            _ if !plan.model.is_real && limits::is_permanent(kind, now, plan.setting.ends) => {
                 Duration::ZERO
             }
             _ => kind.lasts(),
@@ -393,7 +380,7 @@ impl Judge {
         let is_other =
             |hold: &&Hold| hold.token.client != token.client && hold.is_claimed && now < hold.until;
         let mut others = self.holds.iter().filter(is_other);
-        if self
+        if findings
             .model
             .conflicts(token.client, others.clone().map(|hold| hold.token.client))
         {
@@ -438,7 +425,7 @@ impl Judge {
             let mut faults = faults();
             client.list.places(*master).next().is_some()
                 && hold.stored_by >> master & 1 == 1
-                && !self.may_be_stale(*master)
+                && !self.may_be_stale(plan, *master)
                 && !faults.any(|fault| fault.makes_unusable(token.client, *master))
         };
         hold.until.since(hold.since) <= plan.setting.ttl * 4 / 5
@@ -449,8 +436,8 @@ impl Judge {
     }
 
     /// Whether the master is a node of a replicated group whose majority may have moved.
-    fn may_be_stale(&self, master: u8) -> bool {
-        let group = self
+    fn may_be_stale(&self, plan: &Plan, master: u8) -> bool {
+        let group = plan
             .model
             .group
             .filter(|group| group.nodes.contains(&master));
@@ -462,7 +449,7 @@ impl Judge {
 
     fn do_job(&mut self, findings: &mut Findings, at: usize, job: u8) {
         match self.jobs.iter().find(|(done, _)| *done == job) {
-            Some(_) if self.tolerates_repeats && self.model.period.is_some() => {}
+            Some(_) if self.tolerates_repeats && findings.model.period.is_some() => {}
             Some((_, first)) => findings.mark_broken(Claim::Once, at, Some(*first)),
             None => self.jobs.push((job, at)),
         }

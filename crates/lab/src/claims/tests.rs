@@ -5,7 +5,7 @@
 
 use super::{Claim, Judge, Verdict};
 use crate::history::{Event, EventKind, History, Message, RequestKind, TokenId};
-use crate::plan::{ClientPlan, Direction, Fault, FaultKind, Plan, Setting, Trigger};
+use crate::plan::{ClientPlan, Direction, Fault, FaultKind, LockModel, Plan, Setting, Trigger};
 use crate::time::Time;
 use quorumlock::quorum::{AcquireOutcome, Loss};
 use std::time::Duration;
@@ -34,6 +34,7 @@ fn plan(faults: &[(u64, FaultKind)]) -> Plan {
         setting: Setting::default(),
         clients: vec![client.clone(), client],
         faults: faults.iter().map(fault).collect(),
+        model: LockModel::default(),
     }
 }
 
@@ -324,7 +325,7 @@ fn a_short_out_of_memory_fault_does_not_end_a_longer_one() {
     let mut plan = plan(&Vec::from_iter(full(100, 2_000).chain(full(200, 10))));
     plan.clients.truncate(1);
     plan.clients[0].starts = ms(500);
-    let history = crate::run::<crate::rules::All>(&plan);
+    let history = crate::simulator::run(&plan);
     let is_hold = |event: &&Event| matches!(event.what, EventKind::Holds { .. });
     let acquired = history.events.iter().find(is_hold).unwrap().at;
     assert!(acquired >= Time::from_millis(2_100), "{acquired:?}");

@@ -7,7 +7,7 @@ use super::{Exchange, Narrative, Step, Who, narrate};
 use crate::ablation;
 use crate::claims::Judge;
 use crate::history::{Effect, Event, EventKind, History, RequestKind, TokenId};
-use crate::plan::{FaultKind, Flaw, LockModel, LockStrategy, Plan};
+use crate::plan::{FaultKind, Flaw, LockStrategy, Plan};
 use crate::scenario::{self, Outcome, Override};
 use crate::search::{Plans, World, draw_with};
 use crate::time::Time;
@@ -22,7 +22,6 @@ struct Clause<'a> {
     narrative: &'a Narrative,
     plan: &'a Plan,
     history: &'a History,
-    model: &'a LockModel,
     /// Each holder's reads and writes: the event's index, the attempt and its fencing token.
     accesses: &'a [(usize, TokenId, u64)],
 }
@@ -57,10 +56,10 @@ const RULES: &[Rule] = &[
         clause.step.at < clause.validity()
     }),
     ("has recorded the period", |clause| {
-        clause.model.flaw != Some(Flaw::NoRecord)
+        clause.plan.model.flaw != Some(Flaw::NoRecord)
     }),
     ("keep no record", |clause| {
-        clause.model.flaw == Some(Flaw::NoRecord)
+        clause.plan.model.flaw == Some(Flaw::NoRecord)
     }),
     ("from the readers", |clause| {
         clause.subjects_satisfy(RequestKind::Release, succeeded) && removes_one_reader(clause)
@@ -272,7 +271,7 @@ fn delayed_requests_are_dated(clause: &Clause<'_>) -> bool {
 
 fn removes_one_reader(clause: &Clause<'_>) -> bool {
     let client = clause.token().client;
-    clause.model.is_reader(client) && clause.model.flaw != Some(Flaw::ReaderDeletesKey)
+    clause.plan.model.is_reader(client) && clause.plan.model.flaw != Some(Flaw::ReaderDeletesKey)
 }
 
 fn nothing_was_heard(clause: &Clause<'_>) -> bool {
@@ -433,7 +432,7 @@ impl Clause<'_> {
         let client = self.token().client;
         let plan = &self.plan.clients[usize::from(client)];
 
-        match plan.recipe == LockStrategy::Quorumlock || self.model.is_plain(client) {
+        match plan.recipe == LockStrategy::Quorumlock || self.plan.model.is_plain(client) {
             true => plan.list.len(),
             false => 1,
         }
@@ -518,11 +517,6 @@ struct Audit {
 
 impl Audit {
     fn check(&mut self, name: &str, outcome: &Outcome) {
-        self.check_under(name, outcome, &outcome.findings.model);
-    }
-
-    /// The findings of a random history do not say which clients are plain ones, but `model` does.
-    fn check_under(&mut self, name: &str, outcome: &Outcome, model: &LockModel) {
         let (plan, history) = (&outcome.plan, &outcome.history);
         let narrative = &narrate(plan, history, &outcome.findings);
 
@@ -537,7 +531,6 @@ impl Audit {
                     narrative,
                     plan,
                     history,
-                    model,
                     accesses,
                 };
                 for (words, is_true) in RULES.iter().filter(|(words, _)| text.contains(words)) {
@@ -576,17 +569,11 @@ impl Audit {
         let plain = ["lock=redlock".parse().unwrap()];
         let plain = Plans::new(World::Careless, 12, &plain).unwrap();
 
-        let model = LockModel {
-            plain: u8::MAX,
-            ..LockModel::default()
-        };
-
         for seed in seeds {
             for world in World::ALL {
                 self.check(&format!("{world:?} {seed}"), &random(world, seed));
             }
-            let outcome = simulated(plain.draw(seed), plain.simulator().unwrap());
-            self.check_under(&format!("plain {seed}"), &outcome, &model);
+            self.check(&format!("plain {seed}"), &simulated(plain.draw(seed)));
         }
     }
 
@@ -638,9 +625,8 @@ pub(crate) fn changed(name: &str, changes: &[&str]) -> Outcome {
     file.run()
 }
 
-fn simulated(plan: Plan, run: fn(&Plan, &mut History)) -> Outcome {
-    let mut history = History::default();
-    run(&plan, &mut history);
+fn simulated(plan: Plan) -> Outcome {
+    let history = crate::simulator::run(&plan);
     let findings = Judge::default().judge(&plan, &history);
 
     Outcome {
@@ -654,9 +640,8 @@ fn simulated(plan: Plan, run: fn(&Plan, &mut History)) -> Outcome {
 fn random(world: World, seed: u64) -> Outcome {
     let rules: Vec<_> = ablation::all().collect();
     let rule = rules.get(usize::try_from(seed).unwrap() % (rules.len() * 2));
-    let run = rule.map_or(crate::run_into::<crate::rules::All> as _, |rule| rule.run);
 
-    simulated(draw_with(world, 12, seed), run)
+    simulated(draw_with(world, 12, seed).without(rule.copied()))
 }
 
 pub(crate) fn trace_of(name: &str, changes: &[&str]) -> String {

@@ -57,16 +57,11 @@ pub(super) struct Exchanges {
 }
 
 impl Exchanges {
-    pub(super) fn pair(
-        plan: &Plan,
-        history: &History,
-        annotations: &Annotations,
-        model: &LockModel,
-    ) -> Self {
+    pub(super) fn pair(plan: &Plan, history: &History, annotations: &Annotations) -> Self {
         let mut paired = Self {
             keys: vec![None; plan.setting.masters],
             counters: annotations.initial_counters.clone(),
-            model: *model,
+            model: plan.model,
             ..Self::default()
         };
         for (index, event) in history.events.iter().enumerate() {

@@ -170,7 +170,8 @@ impl Narrator<'_> {
 
         let timely = || extended().filter(|request| request.heard.is_some_and(|at| at < deadline));
         let counted = timely().filter(|request| request.heard_before(ended).is_some());
-        if ttl < setting.ttl && counted.count() >= quorum && !self.model.is_plain(token.client) {
+        if ttl < setting.ttl && counted.count() >= quorum && !self.plan.model.is_plain(token.client)
+        {
             return Outcome::Redundant;
         }
 

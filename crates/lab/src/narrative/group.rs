@@ -12,7 +12,7 @@ use crate::time::Time;
 impl Narrator<'_> {
     /// Introduces the group, if there is one.
     pub(super) fn group(&self) -> Option<String> {
-        let group = self.model.group?;
+        let group = self.plan.model.group?;
         let [primary, replica] = group.nodes.map(master);
         let returns = group.replica_returns.map(|at| Time::ZERO.plus(at));
         let returns = returns
@@ -78,7 +78,10 @@ impl Narrator<'_> {
     }
 
     fn group_of(&self, node: u8) -> Option<Group> {
-        self.model.group.filter(|group| group.nodes.contains(&node))
+        self.plan
+            .model
+            .group
+            .filter(|group| group.nodes.contains(&node))
     }
 
     /// The node that the third follows, not counting a failover at `at` itself.

@@ -31,7 +31,7 @@ pub(crate) use admission::{Quarantine, quarantines};
 pub use exchange::Exchange;
 pub(crate) use fault::as_links;
 pub use fault::{is_alike, label, targets_of};
-pub(crate) use replay::Replay;
+pub(crate) use replay::annotations;
 pub use sentence::{Part, Sentence, Who, exact, moment, span};
 pub(crate) use settings::{describe_fault, drifting_clocks, rate};
 pub use settings::{details, setting};
@@ -46,6 +46,7 @@ use self::narrator::Narrator;
 use crate::claims::Findings;
 use crate::history::History;
 use crate::plan::Plan;
+use crate::simulator::Annotations;
 use std::fmt;
 
 /// A readable trace of a history, with the intervals needed to draw its timeline.
@@ -67,30 +68,28 @@ pub struct Narrative {
 
 /// Builds the trace of a history, marking the violations in `findings`.
 pub fn narrate(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
-    let replay = Replay::of(plan, &findings.model, history);
-    narrate_with(plan, history, findings, &replay)
+    narrate_with(plan, history, findings, &annotations(plan, history))
 }
 
-/// Like [`narrate`], for a caller that also needs the [`Replay`].
+/// Like [`narrate`], for a caller that also needs the [`annotations`].
 pub(crate) fn narrate_with(
     plan: &Plan,
     history: &History,
     findings: &Findings,
-    Replay { model, annotations }: &Replay,
+    annotations: &Annotations,
 ) -> Narrative {
-    let exchanges = Exchanges::pair(plan, history, annotations, model);
+    let exchanges = Exchanges::pair(plan, history, annotations);
     let holds = spans::hold_intervals(plan, history);
     let keys = spans::keys(plan, history);
     let faults = spans::fault_intervals(plan, history);
     let narrator = Narrator {
         plan,
-        model: *model,
         history,
         exchanges: &exchanges.all,
         hold_intervals: &holds,
         keys: &keys,
         fault_intervals: &faults,
-        newest_fences: &work::newest_fences(model, history),
+        newest_fences: &work::newest_fences(&plan.model, history),
         milestones: &spans::milestones(plan, history),
         annotations,
     };

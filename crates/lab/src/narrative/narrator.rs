@@ -8,7 +8,7 @@ use super::spans::{FaultInterval, HoldInterval, KeyInterval, Milestones, lasting
 use super::work::NewestFence;
 use crate::claims::{Break, Claim};
 use crate::history::{Event, EventKind, History, RequestKind, TokenId};
-use crate::plan::{FaultKind, LockModel, LockStrategy, Persistence, Plan};
+use crate::plan::{FaultKind, LockStrategy, Persistence, Plan};
 use crate::simulator::Annotations;
 use crate::time::Time;
 use quorumlock::quorum::{Loss, quorum_of};
@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A history and the data derived from it.
 pub(super) struct Narrator<'a> {
     pub(super) plan: &'a Plan,
-    pub(super) model: LockModel,
     pub(super) history: &'a History,
     pub(super) exchanges: &'a [Exchange],
     /// The intervals in which a client relied on its lock.
@@ -47,7 +46,7 @@ impl Narrator<'_> {
             }
             Topic::Admission(of) => self.admission(bundle, of),
             Topic::Restoring(of) => {
-                let does = match (self.model.period, self.model.permits) {
+                let does = match (self.plan.model.period, self.plan.model.permits) {
                     (Some(_), _) => "asks the masters about the period",
                     (_, Some(_)) => "looks for a free permit",
                     _ => &self.restoration(bundle),
@@ -102,7 +101,7 @@ impl Narrator<'_> {
     pub(super) fn is_naive(&self, client: u8) -> bool {
         let plan = self.plan.clients.get(usize::from(client));
         plan.is_some_and(|plan| plan.recipe != LockStrategy::Quorumlock)
-            && !self.model.is_plain(client)
+            && !self.plan.model.is_plain(client)
     }
 
     /// The number of votes that a client needs.
@@ -153,9 +152,9 @@ impl Narrator<'_> {
             validity(until),
             self.rivals(token, bundle.at),
         );
-        let lock = match self.model.permits {
+        let lock = match self.plan.model.permits {
             Some(_) => "a permit",
-            None if self.model.is_reader(token.client) => "a read lock",
+            None if self.plan.model.is_reader(token.client) => "a read lock",
             None => "the lock",
         };
         format!("{a} acquires {lock}{numbered}, {validity}{rivals}")
@@ -170,7 +169,7 @@ impl Narrator<'_> {
         let rivals = list(rivals.map(|hold| client(hold.token.client)));
         match rivals.is_empty() {
             true => rivals,
-            false if self.model.permits.is_some() => format!(", beside {rivals}"),
+            false if self.plan.model.permits.is_some() => format!(", beside {rivals}"),
             false => format!(". It is also held by {rivals}"),
         }
     }

@@ -107,7 +107,7 @@ impl Narrator<'_> {
     fn is_probe(&self, bundle: &Bundle, token: TokenId) -> bool {
         self.exchanges(bundle, RequestKind::Set).count() == 1
             && self.quorum(token.client) > 1
-            && !self.model.is_plain(token.client)
+            && !self.plan.model.is_plain(token.client)
     }
 
     fn rolls_back(&self, bundle: &Bundle) -> bool {

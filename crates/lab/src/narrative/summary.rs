@@ -121,7 +121,7 @@ impl Narrator<'_> {
                 capital_number(clients),
                 list(lockers.iter().map(|(me, _)| client(*me)))
             ),
-            (_, _) if self.model.permits.is_some() => {
+            (_, _) if self.plan.model.permits.is_some() => {
                 format!(
                     "{} clients compete for the permits of one lock",
                     capital_number(clients)
@@ -163,7 +163,7 @@ impl Narrator<'_> {
         // Only a simulated run's model marks its plain clients, but their requests always do.
         let is_naive = |me: u8, first: u8| {
             let mut requests = self.exchanges.iter().map(|exchange| exchange.message);
-            !self.model.is_plain(me)
+            !self.plan.model.is_plain(me)
                 && requests.all(|request| request.token.client != me || request.master == first)
         };
 
@@ -187,13 +187,13 @@ impl Narrator<'_> {
         let other = with.and_then(|with| Some((name(whose(with.what)?), moment(with.at))));
         let is_read = matches!(event.what, EventKind::Looked { .. });
         match (claim, other) {
-            (Claim::OneHolder, _) if self.model.permits.is_some() => {
+            (Claim::OneHolder, _) if self.plan.model.permits.is_some() => {
                 format!("{at} holds a permit, although others hold them all")
             }
             (Claim::Once, Some((other, before))) if is_read => {
                 format!("{at} starts a job that {other} had already run by {before}")
             }
-            (Claim::Progress, _) if is_read && self.model.period.is_some() => {
+            (Claim::Progress, _) if is_read && self.plan.model.period.is_some() => {
                 format!("{at} skips a job that has never succeeded")
             }
             (Claim::OneHolder, Some((other, since))) => format!(

@@ -3,8 +3,7 @@
 use super::*;
 use crate::claims::{Claim, Judge};
 use crate::history::RequestKind;
-use crate::plan::{ClientPlan, Direction, Fault, FaultKind, Jobs, Setting, Trigger};
-use crate::rules::All;
+use crate::plan::{ClientPlan, Direction, Fault, FaultKind, Jobs, LockModel, Setting, Trigger};
 use crate::search::{World, draw};
 use crate::time::Time;
 use std::time::Duration;
@@ -26,11 +25,12 @@ fn story(work: Duration, faults: Vec<Fault>) -> (Plan, History, Narrative) {
         setting: Setting::default(),
         clients: vec![worker(0, work), worker(5, Duration::from_millis(100))],
         faults,
+        model: LockModel::default(),
     })
 }
 
 fn simulate(plan: Plan) -> (Plan, History, Narrative) {
-    let history = crate::run::<All>(&plan);
+    let history = crate::simulator::run(&plan);
     let findings = Judge::default().judge(&plan, &history);
     let narrative = narrate(&plan, &history, &findings);
     (plan, history, narrative)
@@ -272,8 +272,7 @@ fn narrative_matches_the_history() {
 fn a_quarantine_covers_the_attempts_that_leave_its_master_out() {
     let file = crate::scenario::file("antirez-4-delayed").unwrap();
     let outcome = file.run();
-    let replay = Replay::of(&outcome.plan, &outcome.findings.model, &outcome.history);
-    let results = replay.annotations.admissions;
+    let results = annotations(&outcome.plan, &outcome.history).admissions;
     let [quarantine] = quarantines(&outcome.history, &results)[..] else {
         panic!("{results:?}");
     };
@@ -323,10 +322,7 @@ fn a_late_request_leaves_a_key_only_where_it_arrived() {
     plan.clients[1].starts = Duration::ZERO;
     // Its own payment: it still holds the lock when the late request arrives.
     plan.clients[0].jobs = Jobs::Own(1);
-    let mut history = History::default();
-    (row.expect("a row").run)(&plan, &mut history);
-    let findings = Judge::default().judge(&plan, &history);
-    let trace = narrate(&plan, &history, &findings);
+    let (_, _, trace) = simulate(plan.without(Some(row.expect("a row"))));
     let late = lines(&trace)
         .into_iter()
         .find(|line| line.contains(" late, "));

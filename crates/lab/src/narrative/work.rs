@@ -57,7 +57,7 @@ impl Narrator<'_> {
         };
         for index in &bundle.events {
             match self.history.events[*index].what {
-                EventKind::Looked { answer, .. } if self.model.period.is_some() => {
+                EventKind::Looked { answer, .. } if self.plan.model.period.is_some() => {
                     return format!("{a} {}", self.period_step(token, *index, answer));
                 }
                 EventKind::Looked { job, answer, .. } => {
@@ -112,7 +112,7 @@ impl Narrator<'_> {
         };
         match answer {
             Answer::Accepted => "finds no record of the period, and starts the job",
-            Answer::Again if writes(before) && self.model.flaw == Some(Flaw::NoRecord) => {
+            Answer::Again if writes(before) && self.plan.model.flaw == Some(Flaw::NoRecord) => {
                 "is done, but the masters keep no record of the period"
             }
             Answer::Again if writes(before) => "has recorded the period on a quorum",
@@ -141,7 +141,7 @@ impl Narrator<'_> {
 
         let presented = match checked_fence(self.plan, self.hold_intervals, token) {
             None => String::new(),
-            Some(fence) if self.model.fences_reads(token.client) => {
+            Some(fence) if self.plan.model.fences_reads(token.client) => {
                 format!(", presenting token {fence}")
             }
             Some(_) => " without presenting its token".to_owned(),
@@ -211,7 +211,7 @@ impl Narrator<'_> {
 
     /// A job's name. Jobs are numbered from one across all clients.
     fn job(&self, job: u8) -> String {
-        if self.model.period.is_some() {
+        if self.plan.model.period.is_some() {
             return format!("the payment of period {}", u16::from(job) + 1);
         }
         let clients = (0_u8..).zip(&self.plan.clients);

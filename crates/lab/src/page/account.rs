@@ -62,7 +62,7 @@ impl Drawing<'_> {
     fn read_label(&self, token: TokenId, answer: Answer) -> Option<String> {
         let fence = self.checked_fence(token)?;
         Some(match answer {
-            _ if !self.model.fences_reads(token.client) => "reads (no token)".to_owned(),
+            _ if !self.plan.model.fences_reads(token.client) => "reads (no token)".to_owned(),
             Answer::Accepted | Answer::Again => format!("reads (token {fence})"),
             Answer::Stale => format!("may not read (token {fence})"),
         })

@@ -11,7 +11,7 @@ use crate::narrative::{
     Exchange, FaultInterval, HoldInterval, KeyInterval, Narrative, Quarantine, Step, Who, as_links,
     drifting_clocks, exact, is_alike, label, moment, rate, targets_of,
 };
-use crate::plan::{FaultKind, LockModel, LockStrategy, Plan};
+use crate::plan::{FaultKind, LockStrategy, Plan};
 use crate::simulator::Annotations;
 use crate::time::Time;
 use std::collections::BTreeMap;
@@ -80,7 +80,6 @@ pub(super) const GAP: u64 = 4;
 
 pub(super) struct Drawing<'a> {
     pub(super) plan: &'a Plan,
-    pub(super) model: &'a LockModel,
     pub(super) history: &'a History,
     pub(super) narrative: &'a Narrative,
     pub(super) quarantines: &'a [Quarantine],

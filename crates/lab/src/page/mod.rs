@@ -19,7 +19,7 @@ use self::scale::{Fraction, Scale};
 use crate::claims::{Claim, Findings, Verdict};
 use crate::history::History;
 use crate::narrative::{
-    Narrative, Part, Replay, Sentence, Step, Summary, Who, moment, narrate_with, quarantines,
+    Narrative, Part, Sentence, Step, Summary, Who, annotations, moment, narrate_with, quarantines,
 };
 use crate::plan::{LockModel, Plan};
 use crate::time::Time;
@@ -112,9 +112,8 @@ const TOKEN_WIDTH: u64 = 56;
 
 /// Renders a run as a self-contained HTML page.
 pub fn page(of: &PageOf<'_>) -> String {
-    let model = &of.findings.model;
-    let replay = Replay::of(of.plan, model, of.history);
-    let narrative = narrate_with(of.plan, of.history, of.findings, &replay);
+    let annotations = annotations(of.plan, of.history);
+    let narrative = narrate_with(of.plan, of.history, of.findings, &annotations);
     let reveal = Reveal::new(of.history, &narrative.steps);
 
     let busy = narrative
@@ -129,17 +128,16 @@ pub fn page(of: &PageOf<'_>) -> String {
 
     let drawing = Drawing {
         plan: of.plan,
-        model,
         history: of.history,
         narrative: &narrative,
-        quarantines: &quarantines(of.history, &replay.annotations.admissions),
-        annotations: &replay.annotations,
+        quarantines: &quarantines(of.history, &annotations.admissions),
+        annotations: &annotations,
         scale: &scale,
         reveal: &reveal,
     };
     let lanes = drawing.lanes();
     let (arrows, folds) = (drawing.arrows(&lanes), folds(&scale, &reveal));
-    let marks = marks(&narrative, &scale, &reveal, model);
+    let marks = marks(&narrative, &scale, &reveal, &of.plan.model);
 
     let is_met = |(claim, verdict): &(Claim, Verdict)| of.findings.verdict(*claim) == *verdict;
     // The headline describes the first violation, which must therefore be an expected one.
@@ -443,6 +441,7 @@ mod tests {
             setting: Setting::default(),
             clients: Vec::new(),
             faults: Vec::new(),
+            model: LockModel::default(),
         };
         let page = page(&PageOf {
             title: "<b>title</b>",

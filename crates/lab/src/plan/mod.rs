@@ -8,6 +8,7 @@ pub use client::{ClientPlan, Expiry, Jobs, List, LockStrategy};
 pub use fault::{Direction, Fault, FaultKind, Trigger};
 pub(crate) use model::{Flaw, Group, LockModel, MAX_PERMITS, Period};
 
+use crate::ablation::Ablation;
 use crate::time::Time;
 use quorumlock::quorum::RestartPolicy;
 use std::time::Duration;
@@ -18,7 +19,7 @@ pub const MAX_MASTERS: usize = 8;
 /// A duration longer than any history, for permanent faults and lost messages.
 pub const FOREVER: Duration = Duration::from_secs(120);
 
-/// The input of a run. Together with a rule set, it determines the history.
+/// The input of a run, which determines its history.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// The seed for delays, backoff and other random choices.
@@ -29,6 +30,17 @@ pub struct Plan {
     pub clients: Vec<ClientPlan>,
     /// The faults to inject.
     pub faults: Vec<Fault>,
+    /// The kind of lock, and the rule that it lacks.
+    pub(crate) model: LockModel,
+}
+
+impl Plan {
+    /// The same plan with this rule disabled, or with all rules.
+    #[must_use]
+    pub fn without(mut self, rule: Option<&'static Ablation>) -> Self {
+        self.model.without = rule;
+        self
+    }
 }
 
 /// The masters, the network and the resource.

@@ -1,9 +1,7 @@
-//! The part of a run's input that only scenario files can set.
-//!
-//! It is separate from [`Plan`](super::Plan), whose fields are all public: adding one would break
-//! code that constructs a plan.
+//! The kind of lock that a plan simulates, and its deviations from the library.
 
 use super::ClientPlan;
+use crate::ablation::Ablation;
 use crate::time::Time;
 use std::time::Duration;
 
@@ -27,8 +25,8 @@ pub(crate) struct LockModel {
     /// How many milliseconds each client's wall clock is ahead.
     pub(crate) clocks_ahead: [i64; 8],
     pub(crate) group: Option<Group>,
-    /// The name of the rule that a scenario disables, by which its run can be repeated.
-    pub(crate) without: Option<&'static str>,
+    /// The disabled rule.
+    pub(crate) without: Option<&'static Ablation>,
     /// Whether the run is a scenario's, which may have more events than a random history.
     pub(crate) is_scenario: bool,
     /// Whether the run is on real servers, where the simulator's limits do not apply.

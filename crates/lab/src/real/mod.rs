@@ -39,7 +39,7 @@ use self::scripts::Script;
 use self::testbed::Testbed;
 use crate::claims::Judge;
 use crate::narrative::narrate;
-use crate::plan::{Plan, Setting};
+use crate::plan::{LockModel, Plan, Setting};
 use crate::scenario::{self, Outcome, ScenarioFile};
 use std::ffi::OsString;
 use std::fmt;
@@ -138,6 +138,10 @@ impl Script {
         )]
         let scenario = scenario::file(self.name).expect("a scenario with the script's name");
         let mut plan = scenario.plan();
+        plan.model = LockModel {
+            is_real: true,
+            ..LockModel::default()
+        };
         plan.setting.ttl = self.ttl;
         plan.setting.longest_ttl = self.ttl;
         plan.setting.soon = scripts::SOON;

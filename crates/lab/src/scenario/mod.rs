@@ -10,7 +10,8 @@ pub use self::file::{
 
 use crate::claims::{Findings, Judge, played_out};
 use crate::history::History;
-use crate::plan::{LockModel, Plan};
+use crate::plan::Plan;
+use crate::simulator;
 
 /// The result of running a scenario.
 #[derive(Clone, Debug)]
@@ -25,16 +26,16 @@ pub struct Outcome {
 
 impl Outcome {
     /// Simulates and checks a plan, raising its time limit until its faults have played out.
-    fn of(mut plan: Plan, model: LockModel, simulate: impl Fn(&Plan, &mut History)) -> Self {
+    fn of(mut plan: Plan) -> Self {
         let mut history = History::default();
         loop {
-            simulate(&plan, &mut history);
+            simulator::run_into(&plan, &mut history);
             let limit = plan.setting.ends;
             if history.ended >= limit {
                 plan.setting.ends = limit.max(played_out(&plan, &history));
             }
             if plan.setting.ends == limit {
-                let findings = Judge::for_model(model).judge_story(&plan, &history);
+                let findings = Judge::default().judge_story(&plan, &history);
                 return Self {
                     plan,
                     history,

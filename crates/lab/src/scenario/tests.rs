@@ -5,8 +5,7 @@ use crate::ablation;
 use crate::claims::{Claim, Verdict};
 use crate::narrative::narrate;
 use crate::plan::Trigger;
-use crate::rules::All;
-use crate::run_into;
+use crate::simulator::run_into;
 use std::collections::BTreeSet;
 
 fn run_seed(scenario: &ScenarioFile, seed: u64) -> Outcome {
@@ -87,7 +86,7 @@ fn where_all_assumptions_are_kept_nothing_at_all_breaks() {
 fn what_nothing_threatened_is_unknown() {
     let verdict = |plan: &Plan, claim| {
         let mut history = History::default();
-        run_into::<All>(plan, &mut history);
+        run_into(plan, &mut history);
         Judge::default().judge_story(plan, &history).verdict(claim)
     };
     let contended = b"version = 1

@@ -3,9 +3,7 @@
 use super::generate::{TTL, draw_on};
 use super::shrink::span_of;
 use super::{World, draw_with};
-use crate::history::History;
-use crate::plan::{LockModel, Plan, Trigger};
-use crate::rules::All;
+use crate::plan::{Plan, Trigger};
 use crate::scenario::{FileError, Override};
 use crate::time::Time;
 use std::time::Duration;
@@ -45,15 +43,9 @@ impl<'a> Plans<'a> {
         Ok(plans)
     }
 
-    /// The simulator that these plans need, if the changes select `lock=redlock`.
-    pub fn simulator(&self) -> Option<fn(&Plan, &mut History)> {
-        self.is_plain.then_some(|plan, history| {
-            let model = LockModel {
-                plain: u8::MAX,
-                ..LockModel::default()
-            };
-            crate::simulator::simulate::<All>(plan, &model, history);
-        })
+    /// Whether the changes select `lock=redlock`.
+    pub fn is_plain(&self) -> bool {
+        self.is_plain
     }
 
     /// Generates the plan for a seed.
@@ -70,7 +62,11 @@ impl<'a> Plans<'a> {
             return Ok(plan);
         }
         self.stretch(&mut plan);
-        Ok(Override::apply_to_random(self.changes, plan)?.plan())
+
+        let mut plan = Override::apply_to_random(self.changes, plan)?.plan();
+        // It keeps the lower event limit of a random history.
+        plan.model.is_scenario = false;
+        Ok(plan)
     }
 
     fn stretch(&self, plan: &mut Plan) {

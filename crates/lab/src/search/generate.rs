@@ -5,8 +5,8 @@
 
 use crate::history::RequestKind;
 use crate::plan::{
-    Barrier, ClientPlan, Direction, FOREVER, Fault, FaultKind, Jobs, List, Persistence, Plan,
-    Setting, Trigger,
+    Barrier, ClientPlan, Direction, FOREVER, Fault, FaultKind, Jobs, List, LockModel, Persistence,
+    Plan, Setting, Trigger,
 };
 use crate::rng::SeededRng;
 use crate::time::Time;
@@ -107,6 +107,7 @@ pub(super) fn draw_on(world: World, masters: u8, faults: u8, seed: u64) -> Plan 
         seed: draws.any(),
         setting,
         faults: Vec::new(),
+        model: LockModel::default(),
     };
     let pauses = fenced || world == World::Careless;
     let fault_free = if world == World::Births { 500 } else { 200 };

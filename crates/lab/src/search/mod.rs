@@ -15,6 +15,7 @@ pub use untried::not_tried;
 use crate::claims::{Claim, Findings, Judge};
 use crate::history::History;
 use crate::plan::Plan;
+use crate::simulator::run_into;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -27,12 +28,6 @@ const BLOCK: u64 = 256;
 /// The parameters of a search.
 #[derive(Clone, Debug)]
 pub struct Search {
-    /// The distribution of plans.
-    pub world: World,
-    /// The maximum number of faults per plan, usually [`FAULTS`].
-    pub faults: u8,
-    /// The simulator, instantiated with a rule set.
-    pub run: fn(&Plan, &mut History),
     /// The seeds, in order.
     pub seeds: Range<u64>,
     /// Whether to stop at the first violation.
@@ -132,22 +127,18 @@ impl Merging {
 }
 
 impl Search {
-    /// Runs the search, periodically calling `progress` with the number of finished histories.
+    /// Simulates the plan that `draw` generates for each seed, periodically calling `progress` with the
+    /// number of finished histories.
     ///
     /// A search that stops at a violation has checked every lower seed.
-    pub fn run(&self, progress: &(dyn Fn(u64) + Sync)) -> Found {
-        self.run_plans(&|seed| draw_with(self.world, self.faults, seed), progress)
-    }
-
-    /// Like [`run`](Self::run), but `draw` generates the plans instead of `world` and `faults`.
-    pub fn run_plans(
+    pub fn run(
         &self,
         draw: &(dyn Fn(u64) -> Plan + Sync),
         progress: &(dyn Fn(u64) + Sync),
     ) -> Found {
         let simulate = |seed, history: &mut History, judge: &mut Judge| {
             let plan = draw(seed);
-            (self.run)(&plan, history);
+            run_into(&plan, history);
             judge.judge(&plan, history)
         };
         let stops_at: &[Claim] = if self.stops_at_break {
@@ -220,9 +211,7 @@ pub(crate) fn search_seeds(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ablation;
-    use crate::rules::All;
-    use crate::run_into;
+    use crate::ablation::{self, Ablation};
     use quorumlock::quorum::stable_hash;
 
     /// Hashes of the histories and of the verdicts for each world's first seeds.
@@ -265,7 +254,7 @@ mod tests {
             let mut contended = 0;
             for seed in 0..seeds {
                 let plan = generate::draw_on(World::Assumed, masters, FAULTS, seed);
-                run_into::<All>(&plan, &mut history);
+                run_into(&plan, &mut history);
                 let findings = judge.judge(&plan, &history);
                 contended += u64::from(findings.is_tested(Claim::OneHolder));
                 for claim in findings.all_broken() {
@@ -299,7 +288,7 @@ mod tests {
             let (mut histories, mut verdicts) = (0, 0);
             for seed in 0..2_000 {
                 let plan = draw(world, seed);
-                run_into::<All>(&plan, &mut history);
+                run_into(&plan, &mut history);
                 let findings = judge.judge(&plan, &history);
                 histories =
                     stable_hash(format!("{histories} {}", history.fingerprint()).as_bytes());
@@ -312,25 +301,20 @@ mod tests {
         assert_eq!(found, KNOWN);
     }
 
-    fn search(threads: usize, run: fn(&Plan, &mut History), stops_at_break: bool) -> Found {
+    fn search(threads: usize, without: Option<&'static Ablation>, stops_at_break: bool) -> Found {
         let search = Search {
-            world: World::Assumed,
-            faults: FAULTS,
-            run,
             seeds: 0..1_500,
             stops_at_break,
             threads,
         };
-        search.run(&|_| {})
+        search.run(&|seed| draw(World::Assumed, seed).without(without), &|_| {})
     }
 
     #[test]
     #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn one_thread_and_three_find_the_same() {
-        let all = run_into::<All>;
-        assert_eq!(search(1, all, false), search(3, all, false));
+        assert_eq!(search(1, None, false), search(3, None, false));
         let without_rollback = ablation::all().find(|row| row.name == "rollback");
-        let without_rollback = without_rollback.expect("a row").run;
         let found = search(1, without_rollback, true);
         let (seed, _) = found.first_break().expect("it breaks");
         assert_eq!(found.histories, seed + 1, "later seeds must not count");
@@ -341,20 +325,18 @@ mod tests {
     #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn the_highest_seeds_are_searched_once() {
         let search = Search {
-            world: World::Assumed,
-            faults: FAULTS,
-            run: run_into::<All>,
             seeds: u64::MAX - 3..u64::MAX,
             stops_at_break: false,
             threads: 2,
         };
-        assert_eq!(search.run(&|_| {}).histories, 3);
+        let found = search.run(&|seed| draw(World::Assumed, seed), &|_| {});
+        assert_eq!(found.histories, 3);
     }
 
     #[test]
     #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn under_the_assumptions_nothing_breaks_and_everything_was_tried() {
-        let found = search(2, run_into::<All>, false);
+        let found = search(2, None, false);
         for claim in Claim::ALL {
             let count = found.of(claim);
             assert_eq!(count.broken, 0, "{claim} at seed {:?}", count.first);

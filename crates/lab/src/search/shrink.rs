@@ -6,6 +6,7 @@
 use crate::claims::{Claim, Findings, Judge};
 use crate::history::History;
 use crate::plan::{Fault, FaultKind, Jobs, MAX_MASTERS, Persistence, Plan, Trigger};
+use crate::simulator::run;
 use crate::time::Time;
 use std::time::Duration;
 
@@ -22,10 +23,9 @@ pub struct Shrunk {
     pub tried: usize,
 }
 
-/// Minimizes `plan` while it still violates `claim` when simulated by `run`.
-pub fn shrink(plan: &Plan, run: fn(&Plan, &mut History), claim: Claim) -> Shrunk {
+/// Minimizes `plan` while it still violates `claim`.
+pub fn shrink(plan: &Plan, claim: Claim) -> Shrunk {
     let mut shrinker = Shrinker {
-        run,
         claim,
         judge: Judge::default(),
         tried: 0,
@@ -43,8 +43,7 @@ pub fn shrink(plan: &Plan, run: fn(&Plan, &mut History), claim: Claim) -> Shrunk
         };
         (best, length) = (plan, found);
     }
-    let mut history = History::default();
-    run(&best, &mut history);
+    let history = run(&best);
     Shrunk {
         findings: shrinker.judge.judge(&best, &history),
         plan: best,
@@ -54,7 +53,6 @@ pub fn shrink(plan: &Plan, run: fn(&Plan, &mut History), claim: Claim) -> Shrunk
 }
 
 struct Shrinker {
-    run: fn(&Plan, &mut History),
     claim: Claim,
     judge: Judge,
     tried: usize,
@@ -64,8 +62,7 @@ impl Shrinker {
     /// The number of events in the plan's history, if it violates the claim.
     fn length(&mut self, plan: &Plan) -> Option<usize> {
         self.tried += 1;
-        let mut history = History::default();
-        (self.run)(plan, &mut history);
+        let history = run(plan);
         let findings = self.judge.judge(plan, &history);
         findings.broken(self.claim).map(|_| history.events.len())
     }
@@ -232,8 +229,6 @@ fn drop_client(plan: &mut Plan, gone: usize) {
 mod tests {
     use super::super::{World, draw};
     use super::*;
-    use crate::rules::All;
-    use crate::run_into;
 
     /// Moving two restarts closer together could produce a different violation.
     #[test]
@@ -257,17 +252,16 @@ mod tests {
 
     #[test]
     fn a_late_write_shrinks_to_two_clients_and_one_pause() {
-        let run = run_into::<All>;
         let breaks = |seed: &u64| {
-            let (mut history, plan) = (History::default(), draw(World::Careless, *seed));
-            run(&plan, &mut history);
+            let plan = draw(World::Careless, *seed);
+            let history = run(&plan);
             Judge::default()
                 .judge(&plan, &history)
                 .broken(Claim::InOrder)
                 .is_some()
         };
         let seed = (0..2_000).find(breaks).expect("some seed breaks it");
-        let shrunk = shrink(&draw(World::Careless, seed), run, Claim::InOrder);
+        let shrunk = shrink(&draw(World::Careless, seed), Claim::InOrder);
         assert!(shrunk.findings.broken(Claim::InOrder).is_some());
         assert_eq!(shrunk.plan.clients.len(), 2, "{:#?}", shrunk.plan);
         assert_eq!(shrunk.plan.faults.len(), 1, "{:#?}", shrunk.plan);

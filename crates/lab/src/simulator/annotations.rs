@@ -1,7 +1,7 @@
 //! What the simulator knows of a run beyond its events.
 //!
-//! The format and the fingerprint of a history are released, so these facts are kept beside it. An
-//! `event` is an index into that history.
+//! Only a narrative needs these facts, so a search does not spend time on recording them. An `event`
+//! is an index into the history.
 
 use super::AdmissionResult;
 use crate::history::TokenId;

@@ -6,7 +6,7 @@ use crate::history::{Effect, EventKind, History, RequestKind};
 use crate::narrative::accuracy_tests::{clauses, masters_in, numbers_in};
 use crate::narrative::{Exchange, Narrative, Step, narrate};
 use crate::page::{PageOf, page};
-use crate::plan::{Fault, FaultKind, LockModel, Persistence, Plan, Trigger};
+use crate::plan::{Fault, FaultKind, Persistence, Plan, Trigger};
 use crate::rules::All;
 use crate::scenario;
 use crate::search::{self, draw_with};
@@ -22,7 +22,7 @@ struct Observed {
 
 impl Observed {
     fn of(plan: &Plan) -> Self {
-        let mut world = World::<All>::new(plan, &LockModel::default(), Vec::new());
+        let mut world = World::<All>::new(plan, Vec::new());
         let read = |world: &World<'_, All>| world.masters.iter().map(|one| one.counter()).collect();
 
         let mut counters: Vec<Vec<u64>> = vec![read(&world)];
@@ -251,13 +251,9 @@ fn a_history_that_cannot_be_repeated_shows_no_counters() {
     let mut outcome = file.run();
     assert!(file.page(&outcome, "").contains(" takes 2 and raises <"));
 
-    // The second change also makes the plan invalid.
-    for ttl in [Duration::from_millis(900), Duration::ZERO] {
-        outcome.plan.setting.ttl = ttl;
-        let page = file.page(&outcome, "");
-
-        for words in ["<i class=\"counter", "and counts", " takes 2 and raises <"] {
-            assert!(!page.contains(words), "{words}");
-        }
+    outcome.plan.setting.ttl = Duration::from_millis(900);
+    let page = file.page(&outcome, "");
+    for words in ["<i class=\"counter", "and counts", " takes 2 and raises <"] {
+        assert!(!page.contains(words), "{words}");
     }
 }

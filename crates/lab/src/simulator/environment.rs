@@ -60,7 +60,8 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    pub(crate) fn new(plan: &Plan, model: &LockModel, events: Vec<Event>) -> Self {
+    pub(crate) fn new(plan: &Plan, events: Vec<Event>) -> Self {
+        let model = plan.model;
         let link = Connection {
             is_up: true,
             epoch: 0,
@@ -91,8 +92,8 @@ impl Environment {
             most_delay,
             delays: nanos(most_delay.saturating_sub(least_delay)) / 1_000 + 1,
             links,
-            model: *model,
-            kinds: (!model.is_ordinary()).then(|| Kinds::new(*model)),
+            model,
+            kinds: (!model.is_ordinary()).then(|| Kinds::new(model)),
             slow_writes: vec![Duration::ZERO; plan.clients.len()],
         }
     }

@@ -25,42 +25,38 @@ use self::message::{Call, Command, ConnectionId, Scheduled};
 pub(crate) use self::resource::Resource;
 use crate::history::{Effect, Event, EventKind, History, RequestKind};
 use crate::plan::{FaultKind, LockModel, LockStrategy, Plan};
-use crate::rules::Rules;
+use crate::rules::{All, Rules};
 use crate::time::Time;
 
-/// Simulates a plan under the rules `R`.
+/// Simulates a plan.
 ///
 /// # Panics
 /// If the plan is invalid, for example if a TTL does not exceed its drift allowance or a client has
 /// no masters.
-pub fn run<R: Rules>(plan: &Plan) -> History {
+pub(crate) fn run(plan: &Plan) -> History {
     let mut history = History::default();
-    run_into::<R>(plan, &mut history);
+    run_into(plan, &mut history);
     history
 }
 
 /// Like [`run`], but reuses the allocation of `history`.
 ///
-/// # Panics
-/// As [`run`].
-pub fn run_into<R: Rules>(plan: &Plan, history: &mut History) {
-    simulate::<R>(plan, &LockModel::default(), history);
+/// The annotations are empty unless the plan's model asks for them.
+pub(crate) fn run_into(plan: &Plan, history: &mut History) -> Annotations {
+    match plan.model.without {
+        Some(rule) => (rule.simulate)(plan, history),
+        None => simulate::<All>(plan, history),
+    }
 }
 
 /// [`simulate`], instantiated with a rule set.
-pub(crate) type Simulator = fn(&Plan, &LockModel, &mut History) -> Annotations;
+pub(crate) type Simulator = fn(&Plan, &mut History) -> Annotations;
 
-/// Like [`run_into`], for any kind of lock.
-///
-/// The annotations are empty unless the model asks for them.
-pub(crate) fn simulate<R: Rules>(
-    plan: &Plan,
-    model: &LockModel,
-    history: &mut History,
-) -> Annotations {
+/// Like [`run_into`], under the rules `R`.
+pub(crate) fn simulate<R: Rules>(plan: &Plan, history: &mut History) -> Annotations {
     let mut events = std::mem::take(&mut history.events);
     events.clear();
-    let mut world = World::<R>::new(plan, model, events);
+    let mut world = World::<R>::new(plan, events);
     world.run_to_end();
     // Events past the time limit were not executed.
     history.ended = world.env.now.min(plan.setting.ends);
@@ -102,10 +98,11 @@ struct World<'p, R: Rules> {
 }
 
 impl<'p, R: Rules> World<'p, R> {
-    fn new(plan: &'p Plan, model: &LockModel, events: Vec<Event>) -> Self {
+    fn new(plan: &'p Plan, events: Vec<Event>) -> Self {
         let fails_over = |master: u8| {
             let replaced = |fault: &crate::plan::Fault| matches!(fault.strike, FaultKind::Failover(of, _) if of == master);
-            let is_replicated = model
+            let is_replicated = plan
+                .model
                 .group
                 .is_some_and(|group| group.nodes.contains(&master));
             is_replicated || plan.faults.iter().any(replaced)
@@ -116,7 +113,7 @@ impl<'p, R: Rules> World<'p, R> {
         let clients = 0..u8::try_from(plan.clients.len()).unwrap_or(u8::MAX);
         let mut world = Self {
             plan,
-            env: Environment::new(plan, model, events),
+            env: Environment::new(plan, events),
             clients: clients
                 .clone()
                 .map(|me| Client::new(me, plan, &masters))

@@ -4,7 +4,6 @@ use crate::claims::{Claim, Judge, Verdict};
 use crate::history::{Event, EventKind, History};
 use crate::narrative::narrate;
 use crate::plan::{FaultKind, Plan, Trigger};
-use crate::rules::All;
 use crate::scenario::{Outcome, Override, file};
 use crate::search::{World, draw};
 use std::time::Duration;
@@ -98,7 +97,7 @@ fn an_unsent_write_is_not_said_to_be_on_its_way() {
 
 /// Checks that no claim breaks, and that every check is followed by its write unless a client crashes.
 fn assert_safe_with_every_write(plan: &Plan) -> History {
-    let history = crate::run::<All>(plan);
+    let history = crate::simulator::run(plan);
     let findings = Judge::default().judge(plan, &history);
     assert_eq!(findings.all_broken().next(), None, "{plan:?}");
 

@@ -4,14 +4,13 @@
 //! and a random generator.
 
 use super::{Measure, Sweep};
-use crate::ablation::StoppingClock;
+use crate::ablation;
 use crate::claims::Claim;
 use crate::plan::{
-    Barrier, ClientPlan, Direction, Fault, FaultKind, List, MAX_MASTERS, Plan, Setting, Trigger,
+    Barrier, ClientPlan, Direction, Fault, FaultKind, List, LockModel, MAX_MASTERS, Plan, Setting,
+    Trigger,
 };
 use crate::rng::SeededRng;
-use crate::rules::All;
-use crate::run_into;
 use crate::time::Time;
 use quorumlock::quorum::RestartPolicy;
 use std::time::Duration;
@@ -31,7 +30,6 @@ pub(super) const SWEEPS: &[Sweep] = &[
         values: &[0, 25, 50, 75, 100, 125, 150, 200, 300],
         lines: &["without fencing", "with fencing"],
         plan: pause,
-        run: |_| run_into::<All>,
         measure: Measure::Broken(Claim::InOrder),
     },
     Sweep {
@@ -45,10 +43,6 @@ pub(super) const SWEEPS: &[Sweep] = &[
         values: &[0, 25, 50, 75, 100, 125, 150, 200, 300],
         lines: &["clock stops", "clock counts suspension"],
         plan: suspension,
-        run: |line| match line {
-            0 => run_into::<StoppingClock>,
-            _ => run_into::<All>,
-        },
         measure: Measure::Broken(Claim::OneHolder),
     },
     Sweep {
@@ -63,7 +57,6 @@ pub(super) const SWEEPS: &[Sweep] = &[
         values: &[1, 10, 25, 50, 75, 90, 100, 110, 150],
         lines: &["without quarantine", "with quarantine"],
         plan: restart,
-        run: |_| run_into::<All>,
         measure: Measure::Broken(Claim::OneHolder),
     },
     Sweep {
@@ -83,7 +76,6 @@ pub(super) const SWEEPS: &[Sweep] = &[
             "back immediately, quarantined",
         ],
         plan: crashes,
-        run: |_| run_into::<All>,
         measure: Measure::Broken(Claim::OneHolder),
     },
     Sweep {
@@ -98,7 +90,6 @@ pub(super) const SWEEPS: &[Sweep] = &[
         values: &[1, 2, 3, 4, 5, 6, 7],
         lines: &["10% chance of data loss each", "30%", "60%"],
         plan: forgetting,
-        run: |_| run_into::<All>,
         measure: Measure::Broken(Claim::OneHolder),
     },
     Sweep {
@@ -112,7 +103,6 @@ pub(super) const SWEEPS: &[Sweep] = &[
         values: &[0, 5, 10, 12, 15, 20, 30, 50, 100],
         lines: &["TTL 0.2 s", "TTL 1 s", "TTL 10 s"],
         plan: clock,
-        run: |_| run_into::<All>,
         measure: Measure::Broken(Claim::OneHolder),
     },
     Sweep {
@@ -126,7 +116,6 @@ pub(super) const SWEEPS: &[Sweep] = &[
         values: &[1, 2, 3, 4, 5, 6, 7],
         lines: &["each down 5 % of the time", "each down 20 % of the time"],
         plan: masters,
-        run: |_| run_into::<All>,
         measure: Measure::NotWithin(Duration::from_secs(1)),
     },
     Sweep {
@@ -140,7 +129,6 @@ pub(super) const SWEEPS: &[Sweep] = &[
         values: &[1, 2, 3, 4, 6, 8, 12, 16],
         lines: &["held for 5 ms", "held for 20 ms"],
         plan: contenders,
-        run: |_| run_into::<All>,
         measure: Measure::MedianWait,
     },
 ];
@@ -164,6 +152,7 @@ fn plan(clients: Vec<ClientPlan>, faults: Vec<Fault>) -> Plan {
         setting: Setting::default(),
         clients,
         faults,
+        model: LockModel::default(),
     }
 }
 
@@ -191,12 +180,13 @@ fn pause(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
     plan
 }
 
-fn suspension(_: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
+fn suspension(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
     let fault = Fault {
         when: Trigger::Holds(0, ms(100)),
         strike: FaultKind::Suspend(0, percent_of_ttl(per_cent)),
     };
-    plan(vec![client(0, 300), client(5, 300)], vec![fault])
+    let rule = ablation::all().find(|rule| rule.name == "suspension");
+    plan(vec![client(0, 300), client(5, 300)], vec![fault]).without(rule.filter(|_| line == 0))
 }
 
 /// Client `a` reaches only three masters, and `b` only the last three: they share one.

@@ -20,7 +20,7 @@ use crate::output::failure::Failure;
 use crate::output::render::Answer;
 
 pub(super) fn ablate(args: &AblateArgs) -> Result<Answer, Failure> {
-    let rows: Vec<&Ablation> = match &args.rule {
+    let rows: Vec<&'static Ablation> = match &args.rule {
         Some(name) => vec![rule(name)?],
         None => ablation::all().collect(),
     };
@@ -76,7 +76,7 @@ struct Found {
     broken: Option<(&'static str, String)>,
 }
 
-fn study(row: &Ablation, seeds: u64) -> (String, Value) {
+fn study(row: &'static Ablation, seeds: u64) -> (String, Value) {
     let found = match row.found {
         Place::Search | Place::Among(..) => by_search(row, seeds),
         Place::Exhaustive(_) => by_model_check(row),
@@ -127,7 +127,7 @@ fn study(row: &Ablation, seeds: u64) -> (String, Value) {
     (row_text, value)
 }
 
-fn by_search(row: &Ablation, seeds: u64) -> Found {
+fn by_search(row: &'static Ablation, seeds: u64) -> Found {
     let progress = Progress::begin(row.name, seeds);
     let found = row.search(seeds, threads(), &|done| progress.set(done));
     let first = found.and_then(|found| found.first_break());
@@ -149,7 +149,7 @@ fn by_scenario(name: &str) -> Found {
 }
 
 /// Runs the model check named after the rule.
-fn by_model_check(row: &Ablation) -> Found {
+fn by_model_check(row: &'static Ablation) -> Found {
     let progress = Progress::begin_without_total(row.name);
     let report = model_check::find(row.name)
         .map(|spec| model_check::exhaust(spec, &mut |states| progress.set(states)));

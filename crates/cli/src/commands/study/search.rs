@@ -5,11 +5,8 @@
 
 use quorumlock_lab::ablation::{self, Ablation, Place};
 use quorumlock_lab::claims::{Claim, Verdict};
-use quorumlock_lab::history::History;
 use quorumlock_lab::narrative::{broken, details, narrate, setting};
 use quorumlock_lab::plan::Plan;
-use quorumlock_lab::rules::All;
-use quorumlock_lab::run_into;
 use quorumlock_lab::scenario::{Override, ScenarioFile};
 use quorumlock_lab::search::shrink::{Shrunk, shrink};
 use quorumlock_lab::search::{FAULTS, Found, Plans, Search, World, not_tried};
@@ -27,27 +24,20 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     let world = world_named(&args.world)?;
     let rule = args.without.as_deref().map(rule).transpose()?;
     let plans = Plans::new(world, args.faults(), changes)?;
-    let run: fn(&Plan, &mut History) = match (plans.simulator(), rule) {
-        (Some(_), Some(_)) => {
-            return Err(Failure::bad_input(
-                "--without disables a rule of quorumlock, not of lock=redlock".to_owned(),
-            ));
-        }
-        (plain, _) => plain
-            .or(rule.map(|rule| rule.run))
-            .unwrap_or(run_into::<All>),
-    };
+    if plans.is_plain() && rule.is_some() {
+        return Err(Failure::bad_input(
+            "--without disables a rule of quorumlock, not of lock=redlock".to_owned(),
+        ));
+    }
+    let draw = |seed| plans.draw(seed).without(rule);
 
     let progress = Progress::begin("histories", args.seeds());
     let search = Search {
-        world,
-        faults: args.faults(),
-        run,
         seeds: args.first_seed()..args.first_seed().saturating_add(args.seeds()),
         stops_at_break: !args.count,
         threads: threads(),
     };
-    let found = search.run_plans(&|seed| plans.draw(seed), &|done| progress.set(done));
+    let found = search.run(&draw, &|done| progress.set(done));
     drop(progress);
 
     let what = command(args, rule) + &as_arguments(changes);
@@ -69,14 +59,13 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     let mut replay = format!("{what} --from {from} --seeds {seeds}{count}");
     let mut counterexample = None;
     if let Some((seed, claim)) = found.first_break().filter(|_| !args.count) {
-        let shrunk = shrink(&plans.draw(seed), run, claim);
+        let shrunk = shrink(&draw(seed), claim);
         replay = format!("{what} --from {seed} --seeds 1");
         text += &shortest(&shrunk, seed, claim, args.full);
         json["seed"] = json!(seed);
         json["broken"] = json!(claim.name());
         json["fingerprint"] = json!(format!("{:016x}", shrunk.history.fingerprint()));
-        let lock = plans.simulator().map(|_| "lock=redlock");
-        counterexample = Some(as_scenario(&shrunk, claim, (rule, lock), &replay)?);
+        counterexample = Some(as_scenario(&shrunk, claim, &replay));
     }
 
     // A violation is the expected result if a rule is disabled or an assumption does not hold.
@@ -213,8 +202,7 @@ fn head(args: &SearchArgs, changes: &[Override]) -> String {
 /// The heading's words for `--without`. Fenced clients keep some rules, and naive locks have few.
 fn describe_rule(rule: &'static Ablation, plans: &Plans<'_>, search: &Search) -> String {
     let is_disabled_in = |seed| {
-        let mut file = ScenarioFile::from_plan(plans.draw(seed));
-        file.without = Some(rule);
+        let file = ScenarioFile::from_plan(plans.draw(seed).without(Some(rule)));
         file.notes().iter().any(|(_, note)| *note == rule.name)
     };
 
@@ -297,20 +285,11 @@ fn shortest(shrunk: &Shrunk, seed: u64, claim: Claim, full: bool) -> String {
     text
 }
 
-fn as_scenario(
-    shrunk: &Shrunk,
-    claim: Claim,
-    (rule, lock): (Option<&'static Ablation>, Option<&str>),
-    replay: &str,
-) -> Result<ScenarioFile, Failure> {
+fn as_scenario(shrunk: &Shrunk, claim: Claim, replay: &str) -> ScenarioFile {
     let mut file = ScenarioFile::from_plan(shrunk.plan.clone());
-    if let Some(lock) = lock {
-        file.apply(&[lock.parse()?])?;
-    }
     file.title = broken(claim).to_owned();
     file.story = "A counterexample found by random search, then shrunk.".to_owned();
     file.source = replay.to_owned();
-    file.without = rule;
     file.expected = vec![(claim, Verdict::Broken)];
-    Ok(file)
+    file
 }

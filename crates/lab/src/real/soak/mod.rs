@@ -19,7 +19,7 @@ use super::RunError;
 use super::clock::Timestamp;
 use super::scripts::SOON;
 use super::testbed::Testbed;
-use crate::plan::{Barrier, ClientPlan, Jobs, Plan, Setting};
+use crate::plan::{Barrier, ClientPlan, Jobs, LockModel, Plan, Setting};
 use std::time::Duration;
 
 /// The number of masters.
@@ -60,6 +60,10 @@ pub(super) fn plan(seed: u64) -> Plan {
         },
         clients: (0..CLIENTS).map(client).collect(),
         faults: Vec::new(),
+        model: LockModel {
+            is_real: true,
+            ..LockModel::default()
+        },
     }
 }
 

@@ -130,7 +130,7 @@ pub(super) const KIND: &[Key<KindSpec>] = &[
 ];
 
 impl ScenarioFile {
-    /// The part of the simulator's input that [`plan`](Self::plan) cannot hold.
+    /// The model of its [`plan`](Self::plan).
     pub(crate) fn model(&self) -> LockModel {
         let KindSpec {
             permits,
@@ -152,7 +152,7 @@ impl ScenarioFile {
                 nodes,
                 replica_returns,
             }),
-            without: self.without.map(|rule| rule.name),
+            without: self.without,
             is_scenario: true,
             ..LockModel::default()
         };

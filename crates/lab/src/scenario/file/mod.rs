@@ -26,7 +26,7 @@ use self::fault::FaultSpec;
 use self::lock::{ClientSpec, KindSpec};
 use self::values::Size;
 use super::Outcome;
-use crate::ablation::{self, Ablation};
+use crate::ablation::Ablation;
 use crate::claims::{Claim, Findings, Verdict};
 use crate::history::{self, EventKind, History};
 use crate::page::{PageOf, page};
@@ -94,12 +94,20 @@ impl ScenarioFile {
         }
     }
 
-    /// Wraps a plan, such as a counterexample, without validating it.
+    /// Wraps a plan of the random search, such as a counterexample, without validating it.
+    ///
+    /// Such a plan has an exclusive lock, so its model says only which clients are plain ones, and
+    /// which rule is disabled.
     pub fn from_plan(plan: Plan) -> Self {
+        let client = |(index, client)| ClientSpec {
+            is_plain: plan.model.is_plain(index),
+            ..ClientSpec::of(client)
+        };
         let mut file = Self {
             seed: plan.seed,
             setting: plan.setting,
-            clients: plan.clients.into_iter().map(ClientSpec::of).collect(),
+            clients: (0..).zip(plan.clients).map(client).collect(),
+            without: plan.model.without,
             ..Self::empty()
         };
         file.faults = FaultSpec::group(&plan.faults, file.size());
@@ -107,9 +115,6 @@ impl ScenarioFile {
     }
 
     /// The simulator's input.
-    ///
-    /// A plan cannot express `lock = "redlock"`, `fence-reads = false`, permits, read locks, periods
-    /// or a group: only [`run`](Self::run) simulates those.
     pub fn plan(&self) -> Plan {
         Plan {
             seed: self.seed,
@@ -120,20 +125,13 @@ impl ScenarioFile {
                 .map(|client| client.plan.clone())
                 .collect(),
             faults: self.faults.iter().flat_map(FaultSpec::expand).collect(),
+            model: self.model(),
         }
-    }
-
-    /// Simulates `plan` under this scenario's rules.
-    pub(super) fn simulate(&self, plan: &Plan, history: &mut History) {
-        let model = self.model();
-        ablation::simulator(model.without)(plan, &model, history);
     }
 
     /// Runs the scenario, beyond its time limit if a fault has not played out by then.
     pub fn run(&self) -> Outcome {
-        Outcome::of(self.plan(), self.model(), |plan, history| {
-            self.simulate(plan, history)
-        })
+        Outcome::of(self.plan())
     }
 
     /// Whether every verdict is the one expected.
@@ -153,7 +151,7 @@ impl ScenarioFile {
         };
         let disabled = self
             .without
-            .filter(|rule| clients().any(|client| rule.affects(&client.plan)));
+            .filter(|rule| clients().any(|client| (rule.affects)(&client.plan)));
 
         let mut notes = vec![
             ("Assumption", self.assumption.as_str()),
@@ -238,7 +236,7 @@ impl ScenarioFile {
                 "has a naive lock or none, so it ignores extension-ttl",
             ),
             (
-                self.without.is_some_and(|rule| !rule.affects(client)),
+                self.without.is_some_and(|rule| !(rule.affects)(client)),
                 match has_fence {
                     true => "is not affected by `without`: with fencing, it keeps this rule",
                     false => "is not affected by `without`, which disables a rule of quorumlock",

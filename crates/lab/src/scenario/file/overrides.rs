@@ -60,8 +60,8 @@ impl Override {
     /// Applies changes to a random plan, whose clients and faults cannot be named in advance.
     pub(crate) fn apply_to_random(changes: &[Self], plan: Plan) -> Result<ScenarioFile, FileError> {
         let mut file = ScenarioFile::from_plan(plan);
-        let beyond_a_plan = ["fence-reads", "shared", "clock-offset"];
-        let client = || names(CLIENT).filter(|name| !beyond_a_plan.contains(name));
+        let only_in_files = ["fence-reads", "shared", "clock-offset"];
+        let client = || names(CLIENT).filter(|name| !only_in_files.contains(name));
         let valid = || names(SETTING).chain(client()).chain(SHORTHANDS);
         for change in changes {
             if !valid().any(|name| name == change.key) {
@@ -100,14 +100,9 @@ impl ScenarioFile {
             }
         }
         changed.validate_changes()?;
-        let input = |file: &Self| {
-            (
-                Plan {
-                    seed: 0,
-                    ..file.plan()
-                },
-                file.model(),
-            )
+        let input = |file: &Self| Plan {
+            seed: 0,
+            ..file.plan()
         };
         if input(&changed) != input(self) {
             let history = changed.run().history;

@@ -4,8 +4,6 @@ use super::*;
 use crate::claims::Judge;
 use crate::narrative::{details, narrate, setting};
 use crate::rng::SeededRng;
-use crate::rules::All;
-use crate::run_into;
 use crate::scenario::{file, files};
 use crate::search::shrink::shrink;
 use crate::search::{World, draw};
@@ -40,12 +38,12 @@ fn exported_scenarios_replay_the_same_history() {
 fn random_and_shrunk_plans_survive_a_round_trip() {
     for (world, seed) in World::ALL.into_iter().cycle().zip(0..1_000) {
         let mut plan = draw(world, seed);
-        let findings = Judge::default().judge(&plan, &crate::run::<All>(&plan));
+        let findings = Judge::default().judge(&plan, &crate::simulator::run(&plan));
         if let Some(claim) = findings.all_broken().next() {
-            plan = shrink(&plan, run_into::<All>, claim).plan;
+            plan = shrink(&plan, claim).plan;
         }
         let copy = reparse(&ScenarioFile::from_plan(plan.clone()));
-        assert_eq!(copy.run().history, crate::run::<All>(&plan), "{copy}");
+        assert_eq!(copy.run().history, crate::simulator::run(&plan), "{copy}");
     }
 }
 

@@ -10,6 +10,7 @@ use crate::narrative::narrate;
 use crate::rng::SeededRng;
 use crate::scenario::files;
 use crate::search::{World, draw};
+use crate::simulator::run_into;
 use std::time::Duration;
 
 /// Runs a built-in scenario with overrides in the syntax of `--set`, separated by spaces.
@@ -128,8 +129,8 @@ fn longer_limits_never_turn_upheld_into_broken() {
         let mut whole = History::default();
         // Even the faults that count as permanent end within this limit.
         plan.setting.ends = Time::from_millis(300_000);
-        file.simulate(&plan, &mut whole);
-        let long = Judge::for_model(file.model()).judge(&plan, &whole);
+        run_into(&plan, &mut whole);
+        let long = Judge::default().judge(&plan, &whole);
         for _ in 0..8 {
             let count =
                 1 + usize::try_from(draws.below(whole.events.len().min(2_000) as u64 - 1)).unwrap();
@@ -138,14 +139,14 @@ fn longer_limits_never_turn_upheld_into_broken() {
                 events: whole.events[..count].to_vec(),
                 ended: at,
             };
-            let by_events = Judge::for_model(file.model())
+            let by_events = Judge::default()
                 .stopping_after(count - 1)
                 .judge(&plan, &stopped);
             let mut short = file.clone();
             short.setting.ends = at.plus(draws.span(Duration::ZERO, Duration::from_millis(20)));
             let mut history = History::default();
-            short.simulate(&short.plan(), &mut history);
-            let by_time = Judge::for_model(file.model()).judge(&short.plan(), &history);
+            run_into(&short.plan(), &mut history);
+            let by_time = Judge::default().judge(&short.plan(), &history);
             let played_out = short.run().findings;
             for (claim, found) in Claim::ALL.into_iter().flat_map(|claim| {
                 [by_events, by_time, played_out].map(|found| (claim, found.verdict(claim)))

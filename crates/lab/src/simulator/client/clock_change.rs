@@ -22,9 +22,8 @@ impl<R: Rules> Client<R> {
 #[cfg(test)]
 mod tests {
     use crate::history::{EventKind, History};
-    use crate::plan::{ClientPlan, Fault, FaultKind, Plan, Setting, Trigger};
-    use crate::rules::All;
-    use crate::run_into;
+    use crate::plan::{ClientPlan, Fault, FaultKind, LockModel, Plan, Setting, Trigger};
+    use crate::simulator::run_into;
     use crate::time::Time;
     use std::time::Duration;
 
@@ -59,9 +58,10 @@ mod tests {
                 ..ClientPlan::default()
             }],
             faults: faults.map(fault).into(),
+            model: LockModel::default(),
         };
         let mut history = History::default();
-        run_into::<All>(&plan, &mut history);
+        run_into(&plan, &mut history);
         let lost = |what: &EventKind| matches!(what, EventKind::Lost(..));
         let mut after = history.events.iter().map(|event| event.what);
         let Some(EventKind::Lost(token, _)) = after.find(lost) else {

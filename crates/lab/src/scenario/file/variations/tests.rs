@@ -83,8 +83,7 @@ fn distinct_settings(class: FaultClass) -> Vec<&'static str> {
             plan.faults.clear();
         }
 
-        let without = file.without.map(|rule| rule.name);
-        seen.insert(format!("{:?}", (plan, file.model(), without)))
+        seen.insert(format!("{plan:?}"))
     });
     distinct.collect()
 }
