@@ -5,6 +5,7 @@ use super::keys::{self, CLIENT, HEADER, Key, MASTERS, SETTING, names};
 use super::lock::KIND;
 use super::values::{Codec, Size, quote, text, unknown};
 use super::{FileError, ScenarioFile, VERSION};
+use encoding_rs::UTF_8;
 use std::ops::Range;
 use toml_edit::{Document, Item, TableLike, Value};
 
@@ -65,21 +66,16 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
             ScenarioFile::MAX_BYTES / 1024
         ));
     }
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-        text.ok_or("invalid UTF-16; save the file as UTF-8")
-    };
-    let text = match bytes {
-        // Windows PowerShell redirects output as UTF-16.
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let line = line_at(bytes, error.utf8_error().valid_up_to());
-            format!("line {line}: invalid UTF-8; save the file as UTF-8")
-        })?,
-    };
+
+    // A byte order mark overrides UTF-8. Windows PowerShell redirects output as UTF-16.
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed {
+        let offset = text.find(char::REPLACEMENT_CHARACTER).unwrap_or(0);
+        let (line, encoding) = (line_at(text.as_bytes(), offset), encoding.name());
+        return Err(format!(
+            "line {line}: invalid {encoding}; save the file as UTF-8"
+        ));
+    }
     if text.contains('\0') {
         return Err("the file contains NUL bytes; save it as UTF-8 text".to_owned());
     }

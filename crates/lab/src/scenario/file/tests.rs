@@ -178,6 +178,18 @@ fn files_saved_on_windows_are_read() {
 }
 
 #[test]
+fn malformed_text_is_rejected_with_its_line_and_encoding() {
+    for (bytes, message) in [
+        (&b"version = 1\n# caf\xe9"[..], "line 2: invalid UTF-8;"),
+        (b"\xff\xfe\n\0\0\xd8", "line 2: invalid UTF-16LE;"),
+        (b"\xfe\xff\0#\0", "line 1: invalid UTF-16BE;"),
+    ] {
+        let error = ScenarioFile::parse(bytes).unwrap_err().to_string();
+        assert!(error.starts_with(message), "{error}");
+    }
+}
+
+#[test]
 fn overrides_change_the_verdict() {
     for (name, changes, verdict) in [
         ("payment-paused-holder", "pause=500ms", Verdict::Upheld),
