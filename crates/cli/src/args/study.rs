@@ -201,8 +201,8 @@ pub(crate) struct SearchArgs {
 }
 
 impl SearchArgs {
-    /// The options that imply `--narrow` describe one sequence of seeds. Earlier releases print them
-    /// in their replay commands, which thus keep their meaning.
+    /// The options that imply `--narrow` describe one sequence of seeds, whereas the full search has
+    /// one for each kind of fault.
     pub(crate) fn is_narrow(&self) -> bool {
         self.narrow || self.count || self.from.is_some() || self.faults.is_some()
     }

@@ -154,15 +154,6 @@ fn the_first_variations_threaten_the_lock() {
     }
 }
 
-/// Commit fdb7ae4 first breaks this scenario at seed 18,207.
-#[test]
-fn released_seeds_keep_their_variations() {
-    let line = "search restart-without-quarantine --set masters=4 --faults 4";
-    study(&format!("{line} --from 0 --seeds 10")).expect(0);
-    study(&format!("{line} --from 18207 --seeds 1")).expect(1);
-}
-
-/// Earlier releases printed `--faults` and `--from` in every replay command.
 #[test]
 fn the_narrow_search_keeps_its_exit_codes() {
     for option in ["--narrow", "--faults 4", "--from 0", "--count"] {

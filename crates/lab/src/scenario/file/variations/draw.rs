@@ -85,9 +85,7 @@ impl Variations<'_> {
         let masters = names(1 + draws.below((1 << self.file.size().masters) - 1));
         let link = format!(r#"client="{a}",master={masters}"#);
         let outage = span(draws, (ttl * 2).min(FOREVER / 2));
-        // Another draw would change the variations of released seeds.
-        let way = if self.is_narrow { 0 } else { draws.below(5) };
-        let keys = match (self.class, way) {
+        let keys = match (self.class, draws.below(5)) {
             (FaultClass::Network, 0) => format!(r#"kind="disconnect",{link}"#),
             (FaultClass::Network, 1) => format!(r#"kind="strand",{link},for="{outage}""#),
             (FaultClass::Own | FaultClass::Network, _) => {

@@ -28,15 +28,15 @@ use std::ops::Range;
 ///
 /// They change the seed, the clients' starts and work, and when the faults begin. They keep the
 /// faults' kinds and lengths, and may add network faults. Seed 0 is the scenario itself.
-/// Replay commands name these seeds, so each keeps its variation in later releases.
 #[derive(Clone, Copy, Debug)]
 pub struct Variations<'a> {
     file: &'a ScenarioFile,
     faults: u8,
     /// Any class but `Own` replaces the scenario's faults.
     class: FaultClass,
-    /// Whether the seeds are those of [`Variations::new`], which have no bare quorums or aimed
-    /// rivals.
+    /// Whether the variations are purely random: nothing is planned, and neither a rival's start nor
+    /// a holder's work is fitted to a fault. `--narrow` promises that, and a sweep needs it because
+    /// planned variations add faults.
     is_narrow: bool,
 }
 
