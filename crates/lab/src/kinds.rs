@@ -225,7 +225,7 @@ fn draw(period: Option<Duration>, seed: u64) -> Plan {
         plan.faults
             .extend((0_u8..).take(plan.setting.masters).map(|master| Fault {
                 when: Trigger::At(Time::from_millis(10_000 + 2_000 * u64::from(master))),
-                strike: FaultKind::Restart(master, Duration::from_millis(100)),
+                kind: FaultKind::Restart(master, Duration::from_millis(100)),
             }));
     }
     plan

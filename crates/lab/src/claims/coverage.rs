@@ -95,7 +95,7 @@ impl Coverage {
                 }
                 EventKind::Struck(fault) => {
                     findings.mark_tested(Claim::Progress);
-                    if let FaultKind::Crash(client) = plan.faults[usize::from(fault)].strike {
+                    if let FaultKind::Crash(client) = plan.faults[usize::from(fault)].kind {
                         self.note_crash(client);
                     }
                 }

@@ -141,7 +141,7 @@ impl Judge {
                     self.progress.note_end(client)
                 }
                 EventKind::Struck(fault) => {
-                    let kind = plan.faults[usize::from(fault)].strike;
+                    let kind = plan.faults[usize::from(fault)].kind;
                     self.note_fault_start(plan, kind, event.at);
                 }
                 EventKind::Key {

@@ -64,7 +64,7 @@ fn last_write(plan: &Plan, history: &History, client: u8) -> Option<Time> {
     for event in &history.events {
         let is_end = match event.what {
             EventKind::Finished(of) | EventKind::GivesUp(of) => of == client,
-            EventKind::Struck(fault) => match plan.faults[usize::from(fault)].strike {
+            EventKind::Struck(fault) => match plan.faults[usize::from(fault)].kind {
                 FaultKind::DelayWrites(of, by) if of == client => {
                     delay = delay.max(by);
                     false
@@ -92,7 +92,7 @@ pub(crate) fn played_out(plan: &Plan, history: &History) -> Time {
                 Trigger::At(time) => Some(time),
                 when => Some(when.time_in(history)?.max(history.ended)),
             })?;
-        match fault.strike {
+        match fault.kind {
             FaultKind::DelayWrites(client, by) => {
                 Some(last_write(plan, history, client).unwrap_or(began.plus(by)))
             }
@@ -105,7 +105,7 @@ pub(crate) fn played_out(plan: &Plan, history: &History) -> Time {
     let work = plan.clients.iter().map(|client| {
         (client.work + client.more_work + client.gap) * u32::from(client.jobs.count())
     });
-    let recovery = work.sum::<Duration>() + plan.setting.ttl * 2 + plan.setting.longest_ttl;
+    let recovery = work.sum::<Duration>() + plan.setting.ttl * 2 + plan.setting.max_ttl;
     ends.max()
         .map_or(Time::ZERO, |end| end.plus(recovery).min(LATEST))
 }

@@ -27,7 +27,7 @@ impl Progress {
         // Allow for the longest job, the expiry of a crashed holder's key, and restart quarantine.
         let work = clients().map(|client| client.work + client.more_work + client.gap);
         let setting = &plan.setting;
-        self.max_stall = work.max().unwrap_or_default() + setting.ttl * 2 + setting.longest_ttl;
+        self.max_stall = work.max().unwrap_or_default() + setting.ttl * 2 + setting.max_ttl;
     }
 
     /// Records progress, such as an acquisition, a write or a release. `at` is the index of the
@@ -81,7 +81,7 @@ pub(super) fn judge_first_use(
     let Some((_, first_attempt)) = first(|what| matches!(what, EventKind::Tries(_))) else {
         return;
     };
-    let deadline = first_attempt.plus(plan.setting.longest_ttl / 2);
+    let deadline = first_attempt.plus(plan.setting.max_ttl / 2);
     let first_fault = first(|what| matches!(what, EventKind::Struck(_)));
     let held = first(|what| matches!(what, EventKind::Holds { .. }));
     if first_fault.is_some_and(|(_, began)| began < deadline) {

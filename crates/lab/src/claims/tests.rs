@@ -27,7 +27,7 @@ fn plan(faults: &[(u64, FaultKind)]) -> Plan {
     };
     let fault = |(at, fault_kind): &(u64, FaultKind)| Fault {
         when: Trigger::At(Time::from_millis(*at)),
-        strike: *fault_kind,
+        kind: *fault_kind,
     };
     Plan {
         seed: 0,
@@ -262,7 +262,7 @@ fn progress_resumes_soon_after_faults_end() {
         let verdict = judge(Claim::Progress, faults, &holds(at));
         assert_eq!(verdict == Verdict::Broken, is_broken, "{faults:?} {at}");
     };
-    let max_stall = Setting::default().ttl * 2 + Setting::default().longest_ttl;
+    let max_stall = Setting::default().ttl * 2 + Setting::default().max_ttl;
     let most = u64::try_from(max_stall.as_millis()).unwrap();
     check(&[], most, false);
     check(&[], most + 1, true);

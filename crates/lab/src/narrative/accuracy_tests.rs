@@ -46,7 +46,7 @@ const RULES: &[Rule] = &[
     }),
     ("crashes before the reply", |clause| {
         let crash = FaultKind::Crash(clause.token().client);
-        clause.plan.faults.iter().any(|fault| fault.strike == crash)
+        clause.plan.faults.iter().any(|fault| fault.kind == crash)
             && clause.subjects_satisfy(RequestKind::Set, |request| request.heard.is_none())
     }),
     ("it expired", |clause| {
@@ -610,7 +610,7 @@ fn has_plausible_delay(plan: &Plan, narrative: &Narrative, exchange: &Exchange) 
     done.since(sent) <= plan.setting.most_delay
         || narrative.troubles.iter().any(|interval| {
             let delays = matches!(
-                plan.faults[usize::from(interval.fault)].strike,
+                plan.faults[usize::from(interval.fault)].kind,
                 FaultKind::Cut { .. } | FaultKind::Part { .. } | FaultKind::Strand(..)
             );
             delays && interval.from <= done && sent <= interval.until

@@ -197,7 +197,7 @@ fn key_of(message: Message) -> (TokenId, u8, u8) {
 
 fn kind_of(plan: &Plan, fault: u8) -> Option<FaultKind> {
     let fault = plan.faults.get(usize::from(fault))?;
-    Some(fault.strike)
+    Some(fault.kind)
 }
 
 impl Exchange {

@@ -280,11 +280,7 @@ impl Bundler<'_> {
         let EventKind::Struck(fault) = event.what else {
             return false;
         };
-        let kind = self
-            .plan
-            .faults
-            .get(usize::from(fault))
-            .map(|one| one.strike);
+        let kind = self.plan.faults.get(usize::from(fault)).map(|one| one.kind);
         matches!(kind, Some(FaultKind::Suspend(..) | FaultKind::Freeze(..)))
     }
 
@@ -326,7 +322,7 @@ impl Bundler<'_> {
             self.plan
                 .faults
                 .get(usize::from(fault))
-                .map(|fault| fault.strike)
+                .map(|fault| fault.kind)
         };
         let first = bundle.faults.first().and_then(|first| kind_of(*first));
         match (first, kind_of(fault)) {

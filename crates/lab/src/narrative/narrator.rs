@@ -291,7 +291,7 @@ impl Narrator<'_> {
     /// The kind of the fault at this index of the plan.
     pub(super) fn fault_kind(&self, fault: u8) -> Option<FaultKind> {
         let fault = self.plan.faults.get(usize::from(fault))?;
-        Some(fault.strike)
+        Some(fault.kind)
     }
 
     fn fault_kinds(&self, bundle: &Bundle) -> Vec<FaultKind> {

@@ -54,7 +54,7 @@ fn masters(plan: &Plan) -> Vec<String> {
     };
     let mut parts = vec![format!("{} master{s}", setting.masters), ttl];
     let mut push_if = |condition: bool, words: String| parts.extend(condition.then_some(words));
-    let longest = setting.longest_ttl;
+    let longest = setting.max_ttl;
     push_if(longest != setting.ttl, format!("max TTL {}", span(longest)));
     if let Some(extension) = setting.extension {
         push_if(true, format!("extension TTL {}", span(extension)));
@@ -117,7 +117,7 @@ pub fn details(plan: &Plan) -> Vec<Sentence> {
     let mut faults: Vec<(Trigger, Vec<FaultKind>)> = Vec::new();
     for Fault {
         when,
-        strike: fault_kind,
+        kind: fault_kind,
     } in &plan.faults
     {
         let is_same = |(other, kinds): &&mut (Trigger, Vec<FaultKind>)| {

@@ -70,7 +70,7 @@ pub(super) fn milestones(plan: &Plan, history: &History) -> BTreeMap<TokenId, Mi
             // A client that resumes a lost lock holds it again.
             EventKind::Extended(token, _) => all.entry(token).or_default().ended = None,
             EventKind::Struck(fault) => {
-                let kind = plan.faults.get(usize::from(fault)).map(|one| one.strike);
+                let kind = plan.faults.get(usize::from(fault)).map(|one| one.kind);
                 for (token, milestones) in &mut all {
                     if kind == Some(FaultKind::Crash(token.client)) {
                         milestones.ended.get_or_insert(index);
@@ -114,10 +114,7 @@ pub(super) fn hold_intervals(plan: &Plan, history: &History) -> Vec<HoldInterval
                 end(&mut hold_intervals, at, |other| other == token);
             }
             EventKind::Struck(fault) => {
-                let kind = plan
-                    .faults
-                    .get(usize::from(fault))
-                    .map(|fault| fault.strike);
+                let kind = plan.faults.get(usize::from(fault)).map(|fault| fault.kind);
                 if let Some(FaultKind::Crash(client)) = kind {
                     end(&mut hold_intervals, at, |token| token.client == client);
                 }
@@ -207,10 +204,7 @@ pub(super) fn fault_intervals(plan: &Plan, history: &History) -> Vec<FaultInterv
     for event in &history.events {
         match event.what {
             EventKind::Struck(fault) => {
-                let kind = plan
-                    .faults
-                    .get(usize::from(fault))
-                    .map(|fault| fault.strike);
+                let kind = plan.faults.get(usize::from(fault)).map(|fault| fault.kind);
                 let is_instant = matches!(
                     kind,
                     Some(FaultKind::Failover(..) | FaultKind::SetClock(..) | FaultKind::Break(..))

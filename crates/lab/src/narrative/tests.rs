@@ -48,7 +48,7 @@ fn lines(narrative: &Narrative) -> Vec<String> {
 fn paused_holder_narrative_fits_two_dozen_sentences() {
     let pause = Fault {
         when: Trigger::Checks(0),
-        strike: FaultKind::Pause(0, Duration::from_secs(3)),
+        kind: FaultKind::Pause(0, Duration::from_secs(3)),
     };
     let (_, _, narrative) = story(Duration::from_millis(100), vec![pause]);
     let lines = lines(&narrative);
@@ -95,7 +95,7 @@ fn paused_holder_narrative_fits_two_dozen_sentences() {
 fn simultaneous_similar_faults_share_one_sentence() {
     let cut = |client, master| Fault {
         when: Trigger::At(Time::from_millis(3)),
-        strike: FaultKind::Cut {
+        kind: FaultKind::Cut {
             client,
             master,
             way: Direction::Both,
@@ -113,7 +113,7 @@ fn simultaneous_similar_faults_share_one_sentence() {
 fn reconnected_client_is_not_described_as_partitioned() {
     let strand = Fault {
         when: Trigger::At(Time::from_millis(3)),
-        strike: FaultKind::Strand(0, 0, Duration::from_millis(200)),
+        kind: FaultKind::Strand(0, 0, Duration::from_millis(200)),
     };
     let (_, _, narrative) = story(LONG, vec![strand]);
     let lines = lines(&narrative);
@@ -131,7 +131,7 @@ fn faults_on_all_masters_are_described_in_the_plural() {
         let when = Trigger::At(Time::from_millis(at));
         (0..5).map(move |master| Fault {
             when,
-            strike: kind(master),
+            kind: kind(master),
         })
     };
     let clocks = all(50, |master| FaultKind::SetClock(master, 5_000));
@@ -153,7 +153,7 @@ fn faults_on_all_masters_are_described_in_the_plural() {
 fn two_holders_at_once_are_named_where_it_happens() {
     let jump = |master| Fault {
         when: Trigger::At(Time::from_millis(50)),
-        strike: FaultKind::SetClock(master, 5_000),
+        kind: FaultKind::SetClock(master, 5_000),
     };
     let (_, _, narrative) = story(LONG, (0..3).map(jump).collect());
     let step = narrative
@@ -310,7 +310,7 @@ fn a_late_request_leaves_a_key_only_where_it_arrived() {
     let row = crate::ablation::all().find(|row| row.name == "rollback");
     let cut = Fault {
         when: Trigger::Holds(1, Duration::ZERO),
-        strike: FaultKind::Cut {
+        kind: FaultKind::Cut {
             client: 0,
             master: 2,
             way: Direction::Both,

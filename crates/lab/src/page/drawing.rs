@@ -446,7 +446,7 @@ impl Drawing<'_> {
         let mut groups: Vec<(FaultInterval, Vec<FaultKind>)> = Vec::new();
         let faults = self.narrative.troubles.iter().flat_map(|interval| {
             let fault = self.plan.faults.get(usize::from(interval.fault));
-            let kinds = fault.map_or(Vec::new(), |fault| as_links(self.plan, fault.strike));
+            let kinds = fault.map_or(Vec::new(), |fault| as_links(self.plan, fault.kind));
             kinds.into_iter().map(move |kind| (interval, kind))
         });
         for (interval, fault_kind) in faults {

@@ -10,7 +10,7 @@ pub struct Fault {
     /// The trigger.
     pub when: Trigger,
     /// The kind of fault.
-    pub strike: FaultKind,
+    pub kind: FaultKind,
 }
 
 /// A fault's trigger: a time, or the first occurrence of an event. The first `u8` is a client's

@@ -70,7 +70,7 @@ pub struct Setting {
     /// The TTL that extensions request, if it differs from `ttl`.
     pub extension: Option<Duration>,
     /// The maximum TTL, which is also the length of the restart quarantine.
-    pub longest_ttl: Duration,
+    pub max_ttl: Duration,
     /// The minimum one-way network delay.
     pub least_delay: Duration,
     /// The maximum one-way network delay without faults.
@@ -123,7 +123,7 @@ impl Default for Setting {
             restarts: RestartPolicy::Usual,
             ttl: Duration::from_secs(1),
             extension: None,
-            longest_ttl: Duration::from_secs(1),
+            max_ttl: Duration::from_secs(1),
             least_delay: Duration::from_micros(100),
             most_delay: Duration::from_millis(1),
             soon: Duration::from_millis(100),

@@ -168,7 +168,7 @@ impl Testbed {
     }
 
     fn fault_kinds(&self, faults: &[u8]) -> Vec<FaultKind> {
-        let kind = |fault: &u8| self.plan.faults[usize::from(*fault)].strike;
+        let kind = |fault: &u8| self.plan.faults[usize::from(*fault)].kind;
         faults.iter().map(kind).collect()
     }
 
@@ -234,7 +234,7 @@ fn active_faults(
         last.is_some_and(|(_, _, is_start)| *is_start)
     };
     let faults = (0_u8..).zip(faults);
-    faults.filter_map(move |(index, fault)| is_active(index).then_some(fault.strike))
+    faults.filter_map(move |(index, fault)| is_active(index).then_some(fault.kind))
 }
 
 /// Whether a network fault affects this pair of client and master.
@@ -308,7 +308,7 @@ mod tests {
         let kinds = [cut(0, Direction::Requests), part, cut(1, Direction::Both)];
         let faults = kinds.map(|kind| Fault {
             when: Trigger::At(Time::ZERO),
-            strike: kind,
+            kind,
         });
         let is_held = |ended: &[u8], way| {
             let mut log: Vec<_> = (0..3)

@@ -20,7 +20,7 @@ pub(super) fn measured(plan: &Plan, history: &History) -> Plan {
         if let Some(injected) = at(EventKind::Struck(index)) {
             let lifted = at(EventKind::Mended(index)).unwrap_or(history.ended);
             fault.when = Trigger::At(injected);
-            fault.strike = with_duration(fault.strike, whole_millis(lifted.since(injected)));
+            fault.kind = with_duration(fault.kind, whole_millis(lifted.since(injected)));
         }
     }
     for (me, client) in (0_u8..).zip(&mut measured.clients) {

@@ -143,7 +143,7 @@ impl Script {
             ..LockModel::default()
         };
         plan.setting.ttl = self.ttl;
-        plan.setting.longest_ttl = self.ttl;
+        plan.setting.max_ttl = self.ttl;
         plan.setting.soon = scripts::SOON;
         // A real run ends with its script, not at the planned time.
         plan.setting.ends = Setting::default().ends;

@@ -58,7 +58,7 @@ pub(super) enum Step {
     /// Charging the account for this job. The write is in flight until the coordinator replies.
     Charges(u8),
     /// About to release.
-    LetsGo,
+    Releases,
 }
 
 /// A reply from the coordinator.

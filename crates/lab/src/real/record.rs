@@ -128,7 +128,7 @@ impl Record<'_> {
                 (ClientMessage::Released(how), _) => EventKind::Released(token, (*how).into()),
                 (ClientMessage::Finished, _) => EventKind::Finished(client),
                 (ClientMessage::At(Step::Checks), _) => EventKind::Checks(token),
-                (ClientMessage::At(Step::LetsGo), _) => EventKind::LetsGo(token),
+                (ClientMessage::At(Step::Releases), _) => EventKind::LetsGo(token),
                 (ClientMessage::At(Step::Looks(job)), Some(answer)) => EventKind::Looked {
                     token,
                     job: *job,

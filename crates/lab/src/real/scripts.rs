@@ -133,7 +133,7 @@ mod tests {
             let plan = scenario.plan();
             let mut faults = plan.faults.iter();
             assert!(
-                faults.all(|fault| can_inject(fault.strike)),
+                faults.all(|fault| can_inject(fault.kind)),
                 "{}",
                 script.name
             );

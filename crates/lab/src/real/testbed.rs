@@ -69,7 +69,7 @@ pub(super) struct KeyLookup {
 impl Testbed {
     /// Starts servers, relays and clients. The history begins once all clients are ready.
     pub(super) fn start(name: &str, plan: Plan) -> Result<Self, RunError> {
-        let mut kinds = plan.faults.iter().map(|fault| fault.strike);
+        let mut kinds = plan.faults.iter().map(|fault| fault.kind);
         if let Some(kind) = kinds.find(|kind| !can_inject(*kind)) {
             return Err(RunError::new(format!(
                 "cannot inject {kind:?} on real servers"
@@ -278,7 +278,7 @@ fn server(plan: &Plan, master: usize) -> ServerBuilder {
     let steps_clock =
         |kind: FaultKind| matches!(kind, FaultKind::SetClock(of, _) if usize::from(of) == master);
     let mut server = Server::builder();
-    if plan.faults.iter().any(|fault| steps_clock(fault.strike)) {
+    if plan.faults.iter().any(|fault| steps_clock(fault.kind)) {
         server = server.shifted_clock();
     }
     if plan.setting.persistence == Persistence::Always {
@@ -300,7 +300,7 @@ fn admit(plan: &Plan, masters: &Fleet) -> Result<(), RunError> {
         let redlock = Redlock::builder()
             .masters(masters.urls())
             .restarts(quorumlock::Restarts::Off)
-            .max_ttl(plan.setting.longest_ttl)
+            .max_ttl(plan.setting.max_ttl)
             .connect_timeout(WAIT_TIMEOUT)
             .attempt_timeout(WAIT_TIMEOUT)
             .connect()

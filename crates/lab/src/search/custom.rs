@@ -87,7 +87,7 @@ impl<'a> Plans<'a> {
                 Trigger::Holds(_, after) => *after = stretch(*after),
                 _ => {}
             }
-            if let Some(span) = span_of(&mut fault.strike) {
+            if let Some(span) = span_of(&mut fault.kind) {
                 *span = stretch(*span);
             }
         }

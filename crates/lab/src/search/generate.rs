@@ -153,7 +153,7 @@ fn setting(draws: &mut SeededRng, world: World, masters: u8, fenced: bool) -> Se
         ]),
         is_new: world == World::Births || draws.happens(100),
         ttl: TTL,
-        longest_ttl: TTL,
+        max_ttl: TTL,
         resource: Barrier {
             fence: fenced,
             ..Barrier::default()
@@ -233,7 +233,7 @@ fn client(
 /// block begins, so no choice of triggers could rule that out.
 fn close_write_gaps(plan: &mut Plan) {
     for fault in &plan.faults {
-        if let FaultKind::Block(client, _) = fault.strike {
+        if let FaultKind::Block(client, _) = fault.kind {
             plan.clients[usize::from(client)].gap = Duration::ZERO;
         }
     }
@@ -245,7 +245,7 @@ fn late_connections(draws: &mut SeededRng, plan: &mut Plan) {
         if draws.happens(200) {
             plan.faults.push(Fault {
                 when: Trigger::At(Time::ZERO),
-                strike: FaultKind::Cut {
+                kind: FaultKind::Cut {
                     client,
                     master: u8::try_from(draws.below(3)).unwrap_or(0),
                     way: Direction::Both,
@@ -281,7 +281,7 @@ fn fault(draws: &mut SeededRng, plan: &Plan, pauses: bool) -> Fault {
     let after = draws.span(Duration::ZERO, Duration::from_millis(1_000));
     Fault {
         when: when(draws, client, after),
-        strike: kind,
+        kind,
     }
 }
 
@@ -343,7 +343,7 @@ fn restarts(draws: &mut SeededRng, plan: &mut Plan, most: u64) {
         };
         plan.faults.push(Fault {
             when: Trigger::At(at),
-            strike: kind,
+            kind,
         });
         at = at.plus(down).plus(TTL * 11 / 10);
         at = at.plus(draws.span(Duration::ZERO, Duration::from_millis(500)));

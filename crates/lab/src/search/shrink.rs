@@ -142,24 +142,18 @@ fn rounded(span: Duration) -> Duration {
 fn simpler(fault: Fault) -> Fault {
     let when = match fault.when {
         // Rounding could put two restarts within the maximum TTL, which breaks an assumption.
-        at if matches!(
-            fault.strike,
-            FaultKind::Restart(..) | FaultKind::Failover(..)
-        ) =>
-        {
-            at
-        }
+        at if matches!(fault.kind, FaultKind::Restart(..) | FaultKind::Failover(..)) => at,
         Trigger::At(time) => Trigger::At(Time::ZERO.plus(rounded(time.since(Time::ZERO)))),
         Trigger::Holds(client, after) => Trigger::Holds(client, rounded(after)),
         Trigger::Tries(client, after) => Trigger::Tries(client, rounded(after)),
         other => other,
     };
-    let mut kind = fault.strike;
+    let mut kind = fault.kind;
     if let Some(span) = span_of(&mut kind) {
         // A fault without a duration would never end.
         *span = rounded(*span).max(Duration::from_micros(1));
     }
-    Fault { when, strike: kind }
+    Fault { when, kind }
 }
 
 pub(super) fn span_of(kind: &mut FaultKind) -> Option<&mut Duration> {
@@ -195,7 +189,7 @@ fn drop_client(plan: &mut Plan, gone: usize) {
             | Trigger::Granted(client, _)
             | Trigger::Sends(client, _) => clients.push(client),
         }
-        match &mut fault.strike {
+        match &mut fault.kind {
             FaultKind::Pause(client, _)
             | FaultKind::Suspend(client, _)
             | FaultKind::Freeze(client, _)
@@ -235,7 +229,7 @@ mod tests {
     fn masters_that_forget_one_at_a_time_go_on_doing_so() {
         let restart = |at_ms| Fault {
             when: Trigger::At(Time::from_millis(at_ms)),
-            strike: FaultKind::Restart(0, Duration::from_millis(300)),
+            kind: FaultKind::Restart(0, Duration::from_millis(300)),
         };
         for (first, second) in [(1_900, 3_400), (999, 2_400)] {
             let apart = |one: Fault, other: Fault| match (one.when, other.when) {

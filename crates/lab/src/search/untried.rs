@@ -23,7 +23,7 @@ pub fn not_tried(plans: impl IntoIterator<Item = Plan>) -> Vec<&'static str> {
             plan.setting.resource.fence && client.is_some_and(|client| client.fenced)
         };
         for fault in &plan.faults {
-            tried.extend(match fault.strike {
+            tried.extend(match fault.kind {
                 FaultKind::Cut { .. }
                 | FaultKind::Part { .. }
                 | FaultKind::Break(..)

@@ -179,7 +179,7 @@ fn fenced_plan(seed: u64) -> Plan {
     ][turn % 3];
     plan.faults.push(Fault {
         when: Trigger::Holds(1, ms(1)),
-        strike: [FaultKind::Restart(0, ms(5)), FaultKind::Failover(0, ms(20))][turn / 2 % 2],
+        kind: [FaultKind::Restart(0, ms(5)), FaultKind::Failover(0, ms(20))][turn / 2 % 2],
     });
     plan
 }

@@ -100,7 +100,7 @@ struct World<'p, R: Rules> {
 impl<'p, R: Rules> World<'p, R> {
     fn new(plan: &'p Plan, events: Vec<Event>) -> Self {
         let fails_over = |master: u8| {
-            let replaced = |fault: &crate::plan::Fault| matches!(fault.strike, FaultKind::Failover(of, _) if of == master);
+            let replaced = |fault: &crate::plan::Fault| matches!(fault.kind, FaultKind::Failover(of, _) if of == master);
             let is_replicated = plan
                 .model
                 .group

@@ -131,14 +131,14 @@ fn no_block_separates_a_check_from_its_write_in_unfenced_worlds() {
         let plans = (0..150).map(|seed| draw(world, seed));
         for mut plan in plans.filter(|plan| !plan.setting.resource.fence) {
             let mut faults = plan.faults.iter().enumerate();
-            let Some((index, client)) = faults.find_map(|(index, fault)| match fault.strike {
+            let Some((index, client)) = faults.find_map(|(index, fault)| match fault.kind {
                 FaultKind::Block(client, _) => Some((index, client)),
                 _ => None,
             }) else {
                 continue;
             };
 
-            plan.faults[index].strike = FaultKind::Block(client, Duration::from_millis(2_500));
+            plan.faults[index].kind = FaultKind::Block(client, Duration::from_millis(2_500));
             plan.faults[index].when = Trigger::Checks(client);
             let history = assert_safe_with_every_write(&plan);
 

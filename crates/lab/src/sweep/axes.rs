@@ -170,7 +170,7 @@ fn pause(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
     }
     let fault = Fault {
         when: Trigger::Checks(0),
-        strike: FaultKind::Pause(0, percent_of_ttl(per_cent)),
+        kind: FaultKind::Pause(0, percent_of_ttl(per_cent)),
     };
     let mut plan = plan(clients, vec![fault]);
     plan.setting.resource = Barrier {
@@ -183,7 +183,7 @@ fn pause(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
 fn suspension(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
     let fault = Fault {
         when: Trigger::Holds(0, ms(100)),
-        strike: FaultKind::Suspend(0, percent_of_ttl(per_cent)),
+        kind: FaultKind::Suspend(0, percent_of_ttl(per_cent)),
     };
     let rule = ablation::all().find(|rule| rule.name == "suspension");
     plan(vec![client(0, 300), client(5, 300)], vec![fault]).without(rule.filter(|_| line == 0))
@@ -193,7 +193,7 @@ fn suspension(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
 fn restart(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
     let cut = |client, master| Fault {
         when: Trigger::At(Time::ZERO),
-        strike: FaultKind::Cut {
+        kind: FaultKind::Cut {
             client,
             master,
             way: Direction::Both,
@@ -202,7 +202,7 @@ fn restart(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
     };
     let restart = Fault {
         when: Trigger::Holds(0, ms(10)),
-        strike: FaultKind::Restart(2, percent_of_ttl(per_cent)),
+        kind: FaultKind::Restart(2, percent_of_ttl(per_cent)),
     };
     let faults = vec![cut(0, 3), cut(0, 4), cut(1, 0), cut(1, 1), restart];
     let mut plan = plan(vec![client(5, 950), client(8, 100)], faults);
@@ -221,7 +221,7 @@ fn crashes(line: usize, per_cent: u32, draws: &mut SeededRng) -> Plan {
         if draws.happens(per_cent * 10) {
             faults.push(Fault {
                 when: Trigger::Holds(0, after),
-                strike: FaultKind::Restart(master, ms(downtime_ms)),
+                kind: FaultKind::Restart(master, ms(downtime_ms)),
             });
         }
     }
@@ -237,7 +237,7 @@ fn forgetting(line: usize, count: u32, draws: &mut SeededRng) -> Plan {
     let forgets = |_: &u8| draws.happens([100, 300, 600][line]);
     let faults = (0..count).filter(forgets).map(|master| Fault {
         when: Trigger::Holds(0, ms(10)),
-        strike: FaultKind::Restart(master, ms(1)),
+        kind: FaultKind::Restart(master, ms(1)),
     });
     let mut plan = plan(vec![client(0, 900), client(5, 100)], faults.collect());
     plan.setting.masters = count.into();
@@ -253,7 +253,7 @@ fn clock(line: usize, thousandths: u32, _: &mut SeededRng) -> Plan {
     let mut plan = plan(vec![client(0, ttl * 2), client(5, 1)], Vec::new());
     let ppm = i32::try_from(thousandths * 1_000).unwrap_or(i32::MAX);
     plan.setting.clocks_ppm = [ppm; MAX_MASTERS];
-    (plan.setting.ttl, plan.setting.longest_ttl) = (ms(ttl), ms(ttl));
+    (plan.setting.ttl, plan.setting.max_ttl) = (ms(ttl), ms(ttl));
     plan.setting.ends = Time::from_millis(ttl * 2);
     plan
 }
@@ -268,7 +268,7 @@ fn masters(line: usize, count: u32, _: &mut SeededRng) -> Plan {
     plan.faults = (0..count)
         .map(|master| Fault {
             when: Trigger::Chance(per_mille),
-            strike: FaultKind::Restart(master, ms(60_000)),
+            kind: FaultKind::Restart(master, ms(60_000)),
         })
         .collect();
     plan

@@ -123,7 +123,7 @@ fn access(job: u8, answer: Answer) -> Value {
 }
 
 fn fault(plan: &Plan, index: u8) -> Value {
-    let fault_kind = plan.faults[usize::from(index)].strike;
+    let fault_kind = plan.faults[usize::from(index)].kind;
     let (clients, masters) = targets_of(fault_kind);
     let targets = clients
         .into_iter()

@@ -162,7 +162,7 @@ fn format_failure(broke: &SoakFailure) -> String {
         let (EventKind::Struck(place) | EventKind::Mended(place)) = event.what else {
             continue;
         };
-        let fault_kind = broke.part.plan.faults[usize::from(place)].strike;
+        let fault_kind = broke.part.plan.faults[usize::from(place)].kind;
         let ends = if matches!(event.what, EventKind::Mended(_)) {
             "ended: "
         } else {

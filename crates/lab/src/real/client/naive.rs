@@ -65,7 +65,7 @@ pub(super) fn work(
             }
             control.charge(job)?;
         }
-        control.wait_at(Step::LetsGo)?;
+        control.wait_at(Step::Releases)?;
         let deleted = match compares {
             true => server.call(&["EVAL", DELETE, "1", RESOURCE, &token])?,
             false => server.call(&["DEL", RESOURCE])?,

@@ -80,7 +80,7 @@ pub(super) async fn connect(plan: &Plan, masters: &[String]) -> Result<Redlock, 
     let builder = Redlock::builder()
         .masters(masters.iter().map(|address| format!("redis://{address}")))
         .restarts(restarts(plan.setting.restarts))
-        .max_ttl(plan.setting.longest_ttl)
+        .max_ttl(plan.setting.max_ttl)
         .attempt_timeout(REPLY_TIMEOUT)
         .long_pause(RETRY_DELAY);
     let redlock = builder.connect().await?;
@@ -117,7 +117,7 @@ pub(super) async fn one_job(
     control.ask_at(now, holds)?;
     let done = do_job(control, &guard, plan, (job, workload)).await?;
     if guard.loss().is_none() {
-        control.wait_at(Step::LetsGo)?;
+        control.wait_at(Step::Releases)?;
     }
     is_over.store(true, Ordering::Relaxed);
     control.send(ClientMessage::Released(match guard.release().await {

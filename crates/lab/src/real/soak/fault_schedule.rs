@@ -112,7 +112,7 @@ impl FaultSchedule {
 fn at(when: Duration, kind: FaultKind) -> Fault {
     Fault {
         when: Trigger::At(Time::ZERO.plus(when)),
-        strike: kind,
+        kind,
     }
 }
 
@@ -175,10 +175,10 @@ mod tests {
                     let Trigger::At(when) = fault.when else {
                         panic!("{fault:?}");
                     };
-                    assert!(can_inject(fault.strike), "{fault:?}");
-                    let ends = when.plus(fault.strike.lasts());
+                    assert!(can_inject(fault.kind), "{fault:?}");
+                    let ends = when.plus(fault.kind.lasts());
                     assert!(ends <= Time::ZERO.plus(LENGTH), "{fault:?}");
-                    match fault.strike {
+                    match fault.kind {
                         FaultKind::Restart(_, down) => {
                             let when = when.plus(LENGTH * part);
                             assert!(when >= next_allowed, "seed {seed}: {faults:?}");

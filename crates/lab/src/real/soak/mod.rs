@@ -49,7 +49,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         setting: Setting {
             masters: MASTERS.into(),
             ttl: TTL,
-            longest_ttl: TTL,
+            max_ttl: TTL,
             soon: SOON,
             late_sets: true,
             resource: Barrier {

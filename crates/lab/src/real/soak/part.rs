@@ -102,7 +102,7 @@ impl Testbed {
             if !at.is_zero() {
                 // Starts sort before ends, because a fault can have zero duration.
                 due.push((at, false, index));
-                due.push((at + fault.strike.lasts(), true, index));
+                due.push((at + fault.kind.lasts(), true, index));
             }
         }
         due.sort_unstable();

@@ -76,7 +76,7 @@ impl Report {
                 }
                 EventKind::Sent(_) => self.requests += 1,
                 EventKind::Struck(fault) => {
-                    let fault_kind = part.plan.faults[usize::from(fault)].strike;
+                    let fault_kind = part.plan.faults[usize::from(fault)].kind;
                     *self.faults.entry(kind(fault_kind)).or_default() += 1;
                 }
                 _ => {}

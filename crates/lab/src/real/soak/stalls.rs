@@ -67,7 +67,7 @@ pub(super) fn withdraw_explained(part: &mut Outcome, stalls: &[Range<Time>], jud
             };
             plan.faults.push(Fault {
                 when: Trigger::At(stall.start),
-                strike: FaultKind::Pause(client, stall.end.since(stall.start)),
+                kind: FaultKind::Pause(client, stall.end.since(stall.start)),
             });
             history.events.push(Event {
                 at: stall.start,

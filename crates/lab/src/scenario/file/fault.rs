@@ -247,7 +247,7 @@ impl FaultSpec {
             .into_iter()
             .map(|fault_kind| Fault {
                 when,
-                strike: fault_kind,
+                kind: fault_kind,
             })
             .collect()
     }
@@ -256,21 +256,21 @@ impl FaultSpec {
     pub(super) fn group(faults: &[Fault], size: Size) -> Vec<Self> {
         let merges = |one: &Fault, next: &Fault| {
             let ((clients, masters), (next_clients, next_masters)) =
-                (targets_of(one.strike), targets_of(next.strike));
+                (targets_of(one.kind), targets_of(next.kind));
             one.when == next.when
-                && is_alike(one.strike, next.strike)
+                && is_alike(one.kind, next.kind)
                 && clients == next_clients
                 && masters < next_masters
         };
         let spec = |group: &[Fault]| {
-            let clients = targets_of(group[0].strike).0.into_iter();
-            let masters = group.iter().flat_map(|fault| targets_of(fault.strike).1);
+            let clients = targets_of(group[0].kind).0.into_iter();
+            let masters = group.iter().flat_map(|fault| targets_of(fault.kind).1);
             Self {
                 when: group[0].when,
                 // A random partition can name participants that do not exist.
                 clients: clients.filter(|client| *client < size.clients).collect(),
                 masters: masters.filter(|master| *master < size.masters).collect(),
-                ..Self::without_targets(group[0].strike)
+                ..Self::without_targets(group[0].kind)
             }
         };
         faults.chunk_by(merges).map(spec).collect()

@@ -85,8 +85,8 @@ pub(super) const SETTING: &[Key<Setting>] = &[
         read: |setting, value, size| {
             let ttl = TTL.read(value, size)?;
             // The maximum TTL follows the TTL, unless it was set to another value.
-            if setting.longest_ttl == setting.ttl {
-                setting.longest_ttl = ttl;
+            if setting.max_ttl == setting.ttl {
+                setting.max_ttl = ttl;
             }
             setting.ttl = ttl;
             Ok(())
@@ -95,9 +95,9 @@ pub(super) const SETTING: &[Key<Setting>] = &[
     },
     Key {
         write: |setting, size| {
-            (setting.longest_ttl != setting.ttl).then(|| TTL.write(&setting.longest_ttl, size))
+            (setting.max_ttl != setting.ttl).then(|| TTL.write(&setting.max_ttl, size))
         },
-        ..key!("max-ttl", longest_ttl, TTL)
+        ..key!("max-ttl", max_ttl, TTL)
     },
     Key {
         name: "extension-ttl",

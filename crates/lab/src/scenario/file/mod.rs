@@ -313,9 +313,9 @@ impl ScenarioFile {
         const MAX_FAULTS: usize = 200;
         let setting = &self.setting;
         let faults = self.faults.iter().map(|fault| fault.expand().len());
-        if setting.longest_ttl < setting.ttl {
+        if setting.max_ttl < setting.ttl {
             Err(("max-ttl", "must be at least ttl".to_owned()))
-        } else if setting.extension > Some(setting.longest_ttl) {
+        } else if setting.extension > Some(setting.max_ttl) {
             Err(("extension-ttl", "must be at most max-ttl".to_owned()))
         } else if setting.most_delay < setting.least_delay {
             Err(("max-latency", "must be at least min-latency".to_owned()))

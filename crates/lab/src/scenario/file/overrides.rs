@@ -190,11 +190,11 @@ impl ScenarioFile {
 
     /// Sets a top-level key, or a key of every client.
     fn set_plain(&mut self, name: &str, value: &Value) -> Result<(), String> {
-        let (size, max_ttl) = (self.size(), self.setting.longest_ttl);
+        let (size, max_ttl) = (self.size(), self.setting.max_ttl);
         if let Some(key) = SETTING.iter().find(|key| key.name == name) {
             (key.read)(&mut self.setting, value, size)?;
             // Leave time for a few expiries and quarantines.
-            self.extend_time_limit(self.setting.longest_ttl.saturating_sub(max_ttl) * 5);
+            self.extend_time_limit(self.setting.max_ttl.saturating_sub(max_ttl) * 5);
             self.follow_masters(size.masters)
         } else if let Some(key) = CLIENT.iter().find(|key| key.name == name) {
             self.clients

@@ -33,7 +33,7 @@ mod tests {
         let ms = Duration::from_millis;
         let fault = |(at, kind)| Fault {
             when: Trigger::At(Time::from_millis(at)),
-            strike: kind,
+            kind,
         };
         let partition = FaultKind::Part {
             clients: 1,

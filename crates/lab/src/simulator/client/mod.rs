@@ -105,7 +105,7 @@ impl<R: Rules> Client<R> {
     pub(crate) fn new(me: u8, plan: &Plan, masters: &[Master]) -> Self {
         let own = &plan.clients[usize::from(me)];
         #[expect(clippy::panic, reason = "an invalid plan is a programming error")]
-        let lease = |ttl| match Lease::new(ttl, Drift::default(), plan.setting.longest_ttl) {
+        let lease = |ttl| match Lease::new(ttl, Drift::default(), plan.setting.max_ttl) {
             Ok(lease) => lease,
             Err(wrong) => panic!("invalid TTL in plan: {wrong}"),
         };
@@ -115,7 +115,7 @@ impl<R: Rules> Client<R> {
             masters: own.list.len(),
             timeout: None,
         };
-        let longest = lease(plan.setting.longest_ttl);
+        let longest = lease(plan.setting.max_ttl);
         Self {
             quarantine: longest.ttl() + longest.drift(),
             me,

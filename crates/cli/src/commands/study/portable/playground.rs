@@ -155,7 +155,7 @@ fn controls(file: &ScenarioFile) -> Value {
         .clients
         .iter()
         .any(|client| client.recipe == LockStrategy::Quorumlock);
-    let pause = plan.faults.iter().find_map(|fault| match fault.strike {
+    let pause = plan.faults.iter().find_map(|fault| match fault.kind {
         FaultKind::Pause(_, span)
         | FaultKind::Suspend(_, span)
         | FaultKind::Freeze(_, span)

@@ -86,7 +86,7 @@ impl Variations<'_> {
         let mut events = run.history.events.iter().rev();
         let (began, length) = events.find_map(|event| match event.what {
             EventKind::Struck(fault) => {
-                Some((event.at, run.plan.faults[usize::from(fault)].strike.lasts()))
+                Some((event.at, run.plan.faults[usize::from(fault)].kind.lasts()))
             }
             _ => None,
         })?;
@@ -189,7 +189,7 @@ fn last_fault(run: &Outcome, start: Duration) -> Option<Time> {
     let is_fault = |event: &&Event| match event.what {
         EventKind::Struck(_) => true,
         EventKind::Mended(fault) => matches!(
-            run.plan.faults[usize::from(fault)].strike,
+            run.plan.faults[usize::from(fault)].kind,
             FaultKind::Restart(..)
         ),
         _ => false,

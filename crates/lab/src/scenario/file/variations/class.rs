@@ -62,7 +62,7 @@ impl FaultClass {
     /// Whether shrinking has left a fault of this class.
     fn is_needed_by(self, example: &Counterexample) -> bool {
         let mut faults = example.file.plan().faults.into_iter();
-        self == Self::Own || faults.any(|one| Self::of(one.strike) == Some(self))
+        self == Self::Own || faults.any(|one| Self::of(one.kind) == Some(self))
     }
 
     fn of(kind: FaultKind) -> Option<Self> {

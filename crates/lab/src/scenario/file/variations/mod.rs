@@ -152,7 +152,7 @@ impl<'a> Variations<'a> {
         let kept = self.kept_faults();
         for (index, fault) in varied.faults.iter().enumerate() {
             if kept.get(index) != Some(fault) {
-                let kinds: Vec<_> = fault.expand().iter().map(|one| one.strike).collect();
+                let kinds: Vec<_> = fault.expand().iter().map(|one| one.kind).collect();
                 found.push(describe_fault(&varied.plan(), &kinds, fault.when).to_string());
             }
         }

@@ -92,8 +92,8 @@ impl Variations<'_> {
         changes.collect()
     }
 
-    /// The set of masters that a variation's faults strike, apart from their links.
-    fn struck_masters(&self, holder: u8, fault: Fault) -> u64 {
+    /// The set of masters that a variation's faults affect, apart from their links.
+    fn affected_masters(&self, holder: u8, fault: Fault) -> u64 {
         match fault {
             Fault::LostKeys(count) => set_of(self.plan_of(holder).list.iter().take(count)),
             Fault::LostKeysAndIsolation => set_of(0..self.file.size().masters),
@@ -105,9 +105,9 @@ impl Variations<'_> {
         }
     }
 
-    /// Cuts the holder off from the masters that it can spare, unless the fault strikes them all anyway.
+    /// Cuts the holder off from the masters that it can spare, unless the fault affects them all anyway.
     ///
-    /// It keeps the weakest: those that a fault strikes, that its rival does not ask, or whose clocks
+    /// It keeps the weakest: those that a fault affects, that its rival does not ask, or whose clocks
     /// are fastest.
     fn leave_bare_quorum(&self, roles: &Roles, fault: Fault) -> Option<String> {
         let plan = self.plan_of(roles.holder);
@@ -115,8 +115,8 @@ impl Variations<'_> {
             .spare_masters(roles.holder)
             .filter(|spare| *spare > 0)?;
 
-        let struck = self.struck_masters(roles.holder, fault);
-        if set_of(plan.list.iter()) & !struck == 0 {
+        let affected = self.affected_masters(roles.holder, fault);
+        if set_of(plan.list.iter()) & !affected == 0 {
             return None;
         }
 
@@ -131,7 +131,7 @@ impl Variations<'_> {
         masters.reverse();
         masters.sort_by_key(|&master| {
             let clock = self.file.setting.clocks_ppm[usize::from(master)];
-            (struck >> master & 1 == 1, asked >> master & 1 == 0, clock)
+            (affected >> master & 1 == 1, asked >> master & 1 == 0, clock)
         });
 
         let length = plan.starts + plan.work + self.longest_key_ttl() * 3;
@@ -187,7 +187,7 @@ impl Variations<'_> {
     fn add_fault(&self, fault: Fault, holder: u8, trigger: &TriggerKeys) -> Vec<String> {
         let list = self.plan_of(holder).list;
         let client = format!(r#"client="{}""#, history::name(holder));
-        let beyond_expiry = millis(self.file.setting.longest_ttl * 2);
+        let beyond_expiry = millis(self.file.setting.max_ttl * 2);
 
         let stall = |kind| format!(r#"kind="{kind}",{client},for="{beyond_expiry}""#);
         let isolation = || {
@@ -195,7 +195,7 @@ impl Variations<'_> {
             format!(r#"kind="cut",{client},master={masters},for="{beyond_expiry}""#)
         };
         let lost_keys = || {
-            let masters = names(self.struck_masters(holder, fault));
+            let masters = names(self.affected_masters(holder, fault));
             if self.class == FaultClass::Restart {
                 let outage = millis(self.file.setting.ttl / 100);
                 format!(r#"kind="restart",for="{outage}",master={masters}"#)
