@@ -3,7 +3,6 @@
 use crate::time::Time;
 use quorumlock::quorum::{AcquireOutcome, Loss, ReleaseOutcome};
 use std::fmt;
-use std::time::Duration;
 
 /// Identifies an attempt. It stands in for the random owner token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -194,15 +193,10 @@ pub struct History {
     /// All events, in order.
     pub events: Vec<Event>,
     /// When it ended.
-    pub ended: Time,
+    pub(crate) ended: Time,
 }
 
 impl History {
-    /// How long it took.
-    pub fn length(&self) -> Duration {
-        self.ended.since(Time::ZERO)
-    }
-
     /// A hash of the events that is the same on every platform.
     pub fn fingerprint(&self) -> u64 {
         let mut hash = Fingerprint(0xcbf2_9ce4_8422_2325);

@@ -1,19 +1,11 @@
 //! A simulator and model checker for studying Redlock's guarantees and their limits.
 //!
+//! **This crate is internal to the `quorumlock` command.** Any release may change any of its items.
+//! Use it through `quorumlock study`.
+//!
 //! The library's own state machines ([`quorumlock::quorum`]) run in virtual time against modelled
 //! masters, clocks and networks. The resulting history is checked against true time, which no
 //! participant can read. A plan produces the same history, byte for byte, on every machine.
-//!
-//! ```
-//! use quorumlock_lab::claims::{Claim, Verdict};
-//! use quorumlock_lab::scenario;
-//!
-//! let paused = scenario::file("payment-paused-holder").ok_or("no such scenario")?;
-//! let findings = paused.run().findings;
-//! assert_eq!(findings.verdict(Claim::OneHolder), Verdict::Upheld);
-//! assert_eq!(findings.verdict(Claim::Once), Verdict::Broken);
-//! # Ok::<(), &str>(())
-//! ```
 //!
 //! In every run, the clients `a`, `b`, … compete for one lock on the masters `M1`, `M2`, …. Under
 //! the lock, a client does a *job*: it asks the protected resource, an account, whether a payment
@@ -45,8 +37,8 @@ pub mod page;
 pub mod plan;
 #[cfg(feature = "real")]
 pub mod real;
-pub mod rng;
-pub mod rules;
+mod rng;
+mod rules;
 pub mod scenario;
 pub mod search;
 mod simulator;

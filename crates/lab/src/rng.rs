@@ -1,4 +1,4 @@
-//! Seeded random numbers that are stable across platforms and versions.
+//! Seeded random numbers that are the same on every platform.
 //!
 //! The generator is xoshiro256++, seeded by `SplitMix64`. Range reduction is implemented here, so
 //! that a dependency update cannot change a history.
@@ -9,32 +9,32 @@ use std::time::Duration;
 
 /// A deterministic random number generator.
 #[derive(Clone, Debug)]
-pub struct SeededRng(Xoshiro256PlusPlus);
+pub(crate) struct SeededRng(Xoshiro256PlusPlus);
 
 impl SeededRng {
     /// Creates a generator from a seed.
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self(Xoshiro256PlusPlus::seed_from_u64(seed))
     }
 
     /// A uniformly distributed `u64`.
-    pub fn any(&mut self) -> u64 {
+    pub(crate) fn any(&mut self) -> u64 {
         self.0.next_u64()
     }
 
     /// A number below `bound`; zero if that is zero.
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         let wide = u128::from(self.any()) * u128::from(bound);
         u64::try_from(wide >> 64).unwrap_or(0)
     }
 
     /// Returns `true` with a probability of `per_mille` / 1000.
-    pub fn happens(&mut self, per_mille: u32) -> bool {
+    pub(crate) fn happens(&mut self, per_mille: u32) -> bool {
         self.below(1_000) < u64::from(per_mille)
     }
 
     /// A duration from `least` to `most` inclusive, in steps of a microsecond.
-    pub fn span(&mut self, least: Duration, most: Duration) -> Duration {
+    pub(crate) fn span(&mut self, least: Duration, most: Duration) -> Duration {
         let micros = |span: Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let range = micros(most).saturating_sub(micros(least));
         least + Duration::from_micros(self.below(range.saturating_add(1)))
@@ -44,7 +44,7 @@ impl SeededRng {
     ///
     /// # Panics
     /// If `choices` is empty.
-    pub fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
         let index = self.below(u64::try_from(choices.len()).unwrap_or(u64::MAX));
         choices[usize::try_from(index).unwrap_or(0)]
     }

@@ -6,7 +6,7 @@
 use quorumlock::quorum::{self, AllFenceRules, FenceRules, Full};
 
 /// A compile-time rule set. Every rule is enabled by default.
-pub trait Rules: 'static {
+pub(crate) trait Rules: 'static {
     /// Every attempt uses a fresh owner token.
     const FRESH_TOKEN: bool = true;
     /// The client's clock counts time spent in suspension.
@@ -55,7 +55,7 @@ pub trait Rules: 'static {
 
 /// The full rule set, as implemented by the library.
 #[derive(Clone, Copy, Debug)]
-pub enum All {}
+pub(crate) enum All {}
 
 impl Rules for All {
     type Fencing = AllFenceRules;

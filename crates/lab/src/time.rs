@@ -16,12 +16,12 @@ impl Time {
     pub const NEVER: Self = Self(u64::MAX);
 
     /// The time `nanos` nanoseconds after the start.
-    pub const fn from_nanos(nanos: u64) -> Self {
+    pub(crate) const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
     /// The time `millis` milliseconds after the start.
-    pub const fn from_millis(millis: u64) -> Self {
+    pub(crate) const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000_000))
     }
 
@@ -32,12 +32,12 @@ impl Time {
 
     /// The time `span` later, at most [`Time::NEVER`].
     #[must_use]
-    pub fn plus(self, span: Duration) -> Self {
+    pub(crate) fn plus(self, span: Duration) -> Self {
         Self(self.0.saturating_add(nanos(span)))
     }
 
     /// How long after `earlier` this is; zero if it is not after it.
-    pub fn since(self, earlier: Self) -> Duration {
+    pub(crate) fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
@@ -60,7 +60,7 @@ pub(crate) fn nanos(span: Duration) -> u64 {
 /// It has its own origin and rate, and can be stepped or frozen. The arithmetic is valid for
 /// histories of up to five hours.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     /// The reading at `from`.
     reading: u64,
     from: Time,
@@ -72,7 +72,7 @@ const MILLION: u64 = 1_000_000;
 
 impl Clock {
     /// A clock that starts at `reading` and runs fast by `ppm` parts per million.
-    pub fn new(reading: u64, ppm: i32) -> Self {
+    pub(crate) fn new(reading: u64, ppm: i32) -> Self {
         Self {
             reading,
             from: Time::ZERO,
@@ -81,26 +81,26 @@ impl Clock {
     }
 
     /// The reading at a true time.
-    pub fn at(&self, time: Time) -> u64 {
+    pub(crate) fn at(&self, time: Time) -> u64 {
         let passed = time.0.saturating_sub(self.from.0);
         self.reading + passed.saturating_mul(self.rate) / MILLION
     }
 
     /// The first true time at which the clock shows `reading`, unless it is changed before.
-    pub fn when(&self, reading: u64) -> Time {
+    pub(crate) fn when(&self, reading: u64) -> Time {
         let left = reading.saturating_sub(self.reading);
         Time((left.saturating_mul(MILLION).div_ceil(self.rate)).saturating_add(self.from.0))
     }
 
     /// Steps the clock by `by_ms` milliseconds.
-    pub fn step(&mut self, now: Time, by_ms: i64) {
+    pub(crate) fn step(&mut self, now: Time, by_ms: i64) {
         let reading = self.at(now);
         self.reading = reading.saturating_add_signed(by_ms.saturating_mul(1_000_000));
         self.from = now;
     }
 
     /// Freezes the clock until the true time `until`.
-    pub fn stand_still(&mut self, now: Time, until: Time) {
+    pub(crate) fn stand_still(&mut self, now: Time, until: Time) {
         self.reading = self.at(now);
         self.from = until;
     }

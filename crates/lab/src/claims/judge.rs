@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Checks histories against the claims, reusing its buffers between them.
 #[derive(Debug, Default)]
-pub struct Judge {
+pub(crate) struct Judge {
     /// See [`tolerating_repeats`](Self::tolerating_repeats).
     tolerates_repeats: bool,
     /// A lower event limit than the simulator's.
@@ -91,7 +91,7 @@ impl Judge {
     }
 
     /// Checks every claim against `history`.
-    pub fn judge(&mut self, plan: &Plan, history: &History) -> Findings {
+    pub(crate) fn judge(&mut self, plan: &Plan, history: &History) -> Findings {
         self.reset(plan);
         let mut findings = Findings {
             model: plan.model,
@@ -208,7 +208,7 @@ impl Judge {
 
     /// Like [`judge`](Self::judge), but for a scripted scenario: upholds no claim if a planned
     /// fault was never injected.
-    pub fn judge_story(&mut self, plan: &Plan, history: &History) -> Findings {
+    pub(crate) fn judge_story(&mut self, plan: &Plan, history: &History) -> Findings {
         let mut findings = self.judge(plan, history);
         if !coverage::all_faults_injected(plan, history) {
             findings.withdraw(&Claim::ALL, Reason::MissingFault);

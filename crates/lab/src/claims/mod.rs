@@ -13,7 +13,7 @@ mod progress;
 #[cfg(test)]
 mod tests;
 
-pub use judge::Judge;
+pub(crate) use judge::Judge;
 pub(crate) use limits::{Reason, played_out};
 
 use crate::plan::LockModel;
@@ -194,7 +194,7 @@ impl Findings {
     }
 
     /// Whether a limit stopped the run before all clients were done.
-    pub fn is_cut_short(&self) -> bool {
+    pub(crate) fn is_cut_short(&self) -> bool {
         matches!(
             self.undecided(),
             Some(Reason::TimeLimit | Reason::EventLimit)
@@ -218,7 +218,7 @@ impl Findings {
     }
 
     /// The violated claims, in declaration order.
-    pub fn all_broken(&self) -> impl Iterator<Item = Claim> {
+    pub(crate) fn all_broken(&self) -> impl Iterator<Item = Claim> {
         let broken = self.broken;
         Claim::ALL
             .into_iter()

@@ -65,7 +65,7 @@ macro_rules! coverage_events {
 
         impl CoverageEvent {
             /// All coverage events.
-            pub const ALL: [Self; [$($sentence),+].len()] = [$(Self::$name),+];
+            pub(crate) const ALL: [Self; [$($sentence),+].len()] = [$(Self::$name),+];
 
             /// A one-line description.
             pub fn sentence(self) -> &'static str {
@@ -145,7 +145,7 @@ pub struct Finding {
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The check that was run.
-    pub wish: CheckSpec,
+    pub(crate) wish: CheckSpec,
     /// The number of states, counting symmetric ones once.
     pub states: u64,
     /// The largest distance, in steps, from the initial state.
@@ -155,7 +155,8 @@ pub struct Report {
     /// The result for each checked property.
     pub findings: Vec<Finding>,
     /// The number of transitions that triggered each coverage event.
-    pub sometimes: Vec<(CoverageEvent, u64)>,
+    #[cfg(test)]
+    pub(crate) sometimes: Vec<(CoverageEvent, u64)>,
 }
 
 impl Report {
@@ -175,14 +176,15 @@ impl Report {
                 steps: path.map_or_else(Vec::new, |(_, steps)| steps.clone()),
             }
         };
-        let all = CoverageEvent::ALL.into_iter();
         Self {
             wish,
             states: found.states,
             depth: found.depth,
             is_complete: found.is_complete,
             findings: wish.properties().iter().map(finding).collect(),
-            sometimes: all
+            #[cfg(test)]
+            sometimes: CoverageEvent::ALL
+                .into_iter()
                 .map(|what| (what, counts.of(what)))
                 .filter(|(_, count)| *count > 0)
                 .collect(),
@@ -198,7 +200,7 @@ impl Report {
     }
 
     /// The verdict for a property; unknown if this search does not check it.
-    pub fn verdict(&self, promise: Property) -> Verdict {
+    pub(crate) fn verdict(&self, promise: Property) -> Verdict {
         let finding = self
             .findings
             .iter()

@@ -26,7 +26,7 @@ pub struct CheckSpec {
     /// The assumptions, one sentence each.
     pub assumed: &'static [&'static str],
     /// The expected verdicts. The search stops once every expected violation is found.
-    pub expected: &'static [(Property, Verdict)],
+    pub(crate) expected: &'static [(Property, Verdict)],
     pub(super) space: Space,
 }
 

@@ -16,17 +16,17 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exchange {
     /// The request.
-    pub message: Message,
+    pub(crate) message: Message,
     /// When it was sent, if known.
     pub sent: Option<Time>,
     /// When the master executed it, and the result.
-    pub done: Option<(Time, Effect)>,
+    pub(crate) done: Option<(Time, Effect)>,
     /// When the client received the reply.
-    pub heard: Option<Time>,
+    pub(crate) heard: Option<Time>,
     /// The key's owner when the request arrived.
-    pub holder: Option<TokenId>,
+    pub(crate) holder: Option<TokenId>,
     /// The key's new expiry, if this request set or extended it.
-    pub until: Option<Time>,
+    pub(crate) until: Option<Time>,
     /// The master's fencing counter before and after the request, if the run shows counters.
     pub(super) counter: Option<(u64, u64)>,
     /// The index of the event in which the client received the reply.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Whether two faults differ only in their targets.
-pub fn is_alike(one: FaultKind, other: FaultKind) -> bool {
+pub(crate) fn is_alike(one: FaultKind, other: FaultKind) -> bool {
     without_targets(one) == without_targets(other)
 }
 

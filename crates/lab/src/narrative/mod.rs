@@ -30,16 +30,19 @@ mod work;
 pub(crate) use admission::{Quarantine, quarantines};
 pub use exchange::Exchange;
 pub(crate) use fault::as_links;
-pub use fault::{is_alike, label, targets_of};
+pub(crate) use fault::is_alike;
+pub use fault::{label, targets_of};
 pub(crate) use replay::annotations;
-pub use sentence::{Part, Sentence, Who, exact, moment, span};
+pub(crate) use sentence::moment;
+pub use sentence::{Part, Sentence, Who, exact, span};
 pub(crate) use settings::{describe_fault, drifting_clocks, rate};
 pub use settings::{details, setting};
 pub(crate) use spans::checked_fence;
-pub use spans::{FaultInterval, HoldInterval, KeyInterval};
+pub(crate) use spans::{FaultInterval, HoldInterval, KeyInterval};
 pub use steps::Step;
+pub(crate) use summary::Summary;
+pub use summary::broken;
 pub(crate) use summary::skipped_quarantine;
-pub use summary::{Summary, broken};
 
 use self::exchange::Exchanges;
 use self::narrator::Narrator;
@@ -53,17 +56,17 @@ use std::fmt;
 #[derive(Clone, Debug)]
 pub struct Narrative {
     /// The setup and the outcome.
-    pub summary: Summary,
+    pub(crate) summary: Summary,
     /// What happened, step by step. Every event belongs to one step.
     pub steps: Vec<Step>,
     /// Every request and its reply.
     pub exchanges: Vec<Exchange>,
     /// The intervals in which clients relied on the lock.
-    pub beliefs: Vec<HoldInterval>,
+    pub(crate) beliefs: Vec<HoldInterval>,
     /// The intervals in which masters stored keys.
-    pub keys: Vec<KeyInterval>,
+    pub(crate) keys: Vec<KeyInterval>,
     /// The intervals in which faults were active.
-    pub troubles: Vec<FaultInterval>,
+    pub(crate) troubles: Vec<FaultInterval>,
 }
 
 /// Builds the trace of a history, marking the violations in `findings`.

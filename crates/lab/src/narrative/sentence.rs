@@ -63,7 +63,7 @@ impl Sentence {
     }
 
     /// Its pieces, in order.
-    pub fn parts(&self) -> &[Part] {
+    pub(crate) fn parts(&self) -> &[Part] {
         &self.0
     }
 }
@@ -104,7 +104,7 @@ impl fmt::Display for Name {
 }
 
 /// A time in whole milliseconds, as `1,004 ms`.
-pub fn moment(at: Time) -> String {
+pub(crate) fn moment(at: Time) -> String {
     format!("{} ms", grouped(at.as_nanos() / 1_000_000))
 }
 

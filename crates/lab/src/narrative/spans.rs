@@ -7,43 +7,43 @@ use std::collections::BTreeMap;
 
 /// An interval in which a client relied on its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HoldInterval {
+pub(crate) struct HoldInterval {
     /// The attempt that acquired it.
-    pub token: TokenId,
+    pub(crate) token: TokenId,
     /// The start of the interval.
-    pub from: Time,
+    pub(crate) from: Time,
     /// The end of the interval, in true time.
-    pub until: Time,
+    pub(crate) until: Time,
     /// The fencing token, or zero without fencing.
-    pub fence: u64,
+    pub(crate) fence: u64,
     /// When the client learned that the hold had ended, if it did.
-    pub noticed: Option<Time>,
+    pub(crate) noticed: Option<Time>,
 }
 
 /// An interval in which a master stored a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyInterval {
+pub(crate) struct KeyInterval {
     /// The master.
-    pub master: u8,
+    pub(crate) master: u8,
     /// The key's owner.
-    pub holder: TokenId,
+    pub(crate) holder: TokenId,
     /// The start of the interval.
-    pub from: Time,
+    pub(crate) from: Time,
     /// The end of the interval.
-    pub until: Time,
+    pub(crate) until: Time,
     /// Whether the key expired, as opposed to being removed.
-    pub expired: bool,
+    pub(crate) expired: bool,
 }
 
 /// An interval in which a fault was active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FaultInterval {
+pub(crate) struct FaultInterval {
     /// Its index in the plan's faults.
-    pub fault: u8,
+    pub(crate) fault: u8,
     /// When it was injected.
-    pub from: Time,
+    pub(crate) from: Time,
     /// When it ended; equal to `from` for an instantaneous fault.
-    pub until: Time,
+    pub(crate) until: Time,
 }
 
 /// The indices of the events that decide an attempt, and that end its hold.

@@ -16,21 +16,21 @@ pub struct Step {
     /// When it begins.
     pub at: Time,
     /// The time of its last event, excluding replies.
-    pub until: Time,
+    pub(crate) until: Time,
     /// The main participant.
-    pub who: Who,
+    pub(crate) who: Who,
     /// What happens.
     pub text: Sentence,
     /// Whether this is a minor step, shown with less emphasis.
-    pub aside: bool,
+    pub(crate) aside: bool,
     /// The claims that this step violates.
     pub breaks: Vec<Claim>,
     /// The claims that a later step violates by conflicting with this one.
-    pub collides: Vec<Claim>,
+    pub(crate) collides: Vec<Claim>,
     /// Indices into the history's events.
     pub events: Vec<usize>,
     /// Indices into the exchanges.
-    pub exchanges: Vec<usize>,
+    pub(crate) exchanges: Vec<usize>,
 }
 
 /// Keys that expire within this window are reported in one step.

@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 
 /// A history in a few sentences.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// The outcome in one line.
-    pub headline: String,
+    pub(crate) headline: String,
     /// The participants and injected faults.
-    pub run: Vec<Sentence>,
+    pub(crate) run: Vec<Sentence>,
     /// An explanation of each violated claim.
-    pub breaks: Vec<(Claim, Vec<Sentence>)>,
+    pub(crate) breaks: Vec<(Claim, Vec<Sentence>)>,
 }
 
 /// The headline for each violation, the easiest to understand first.

@@ -9,24 +9,24 @@ pub struct ClientPlan {
     /// The locking strategy.
     pub recipe: LockStrategy,
     /// The masters in its configuration.
-    pub list: List,
+    pub(crate) list: List,
     /// When its process starts and connects; at zero it is connected already.
-    pub connects: Duration,
+    pub(crate) connects: Duration,
     /// When it starts its first acquisition.
-    pub starts: Duration,
+    pub(crate) starts: Duration,
     /// A client's jobs.
-    pub jobs: Jobs,
+    pub(crate) jobs: Jobs,
     /// How long the work on a job takes.
-    pub work: Duration,
+    pub(crate) work: Duration,
     /// The maximum random time added to `work`, drawn for each job.
-    pub more_work: Duration,
+    pub(crate) more_work: Duration,
     /// The time between the application's last lock check and its write. If it is zero, no fault
     /// can fall between them.
-    pub gap: Duration,
+    pub(crate) gap: Duration,
     /// How fast its clock runs, in parts per million above true time.
-    pub clock_ppm: i32,
+    pub(crate) clock_ppm: i32,
     /// Whether it makes only one attempt, and gives up after a refusal or loss.
-    pub once: bool,
+    pub(crate) once: bool,
     /// Whether a watchdog extends the lock during the work.
     pub watchdog: bool,
     /// Whether it requests a fencing token and presents it to the resource.
@@ -89,7 +89,7 @@ pub enum Expiry {
 
 /// A client's jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Jobs {
+pub(crate) enum Jobs {
     /// This many jobs that no other client has.
     Own(u8),
     /// This many jobs that every client receives, as from an at-least-once queue.
@@ -98,14 +98,14 @@ pub enum Jobs {
 
 impl Jobs {
     /// The number of jobs.
-    pub fn count(self) -> u8 {
+    pub(crate) fn count(self) -> u8 {
         match self {
             Self::Own(count) | Self::Shared(count) => count,
         }
     }
 
     /// The ID of the client's job at index `place`.
-    pub fn id(self, client: u8, place: u8) -> u8 {
+    pub(crate) fn id(self, client: u8, place: u8) -> u8 {
         match self {
             // Each client has a block of 16 IDs. Block 0 is for shared jobs, and for the sixteenth
             // client, whose block wraps around.
@@ -117,14 +117,14 @@ impl Jobs {
 
 /// A client's configured masters, as indices into the deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct List {
+pub(crate) struct List {
     masters: [u8; MAX_MASTERS],
     length: u8,
 }
 
 impl List {
     /// Creates a list. Entries beyond [`MAX_MASTERS`] are ignored.
-    pub fn of(masters: impl IntoIterator<Item = u8>) -> Self {
+    pub(crate) fn of(masters: impl IntoIterator<Item = u8>) -> Self {
         let mut list = Self {
             masters: [0; MAX_MASTERS],
             length: 0,
@@ -137,17 +137,17 @@ impl List {
     }
 
     /// How many entries it has.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.length.into()
     }
 
     /// Whether it has none.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.length == 0
     }
 
     /// The master at index `place` of the list.
-    pub fn master(&self, place: usize) -> u8 {
+    pub(crate) fn master(&self, place: usize) -> u8 {
         self.masters[place]
     }
 
@@ -157,7 +157,7 @@ impl List {
     }
 
     /// The indices at which `master` appears in the list.
-    pub fn places(&self, master: u8) -> impl Iterator<Item = usize> + use<> {
+    pub(crate) fn places(&self, master: u8) -> impl Iterator<Item = usize> + use<> {
         let list = *self;
         (0..list.len()).filter(move |place| list.masters[*place] == master)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// The trigger.
-    pub when: Trigger,
+    pub(crate) when: Trigger,
     /// The kind of fault.
     pub kind: FaultKind,
 }
@@ -16,7 +16,7 @@ pub struct Fault {
 /// A fault's trigger: a time, or the first occurrence of an event. The first `u8` is a client's
 /// index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trigger {
+pub(crate) enum Trigger {
     /// At this time.
     At(Time),
     /// At the start, with this probability per thousand; otherwise never.
@@ -136,7 +136,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// The fault's duration; zero if it is instantaneous.
-    pub fn lasts(&self) -> Duration {
+    pub(crate) fn lasts(&self) -> Duration {
         match *self {
             Self::Pause(_, span)
             | Self::Suspend(_, span)

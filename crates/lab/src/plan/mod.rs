@@ -4,8 +4,10 @@ mod client;
 mod fault;
 mod model;
 
-pub use client::{ClientPlan, Expiry, Jobs, List, LockStrategy};
-pub use fault::{Direction, Fault, FaultKind, Trigger};
+pub use client::{ClientPlan, Expiry, LockStrategy};
+pub(crate) use client::{Jobs, List};
+pub(crate) use fault::Trigger;
+pub use fault::{Direction, Fault, FaultKind};
 pub(crate) use model::{Flaw, Group, LockModel, MAX_PERMITS, Period};
 
 use crate::ablation::Ablation;
@@ -14,10 +16,10 @@ use quorumlock::quorum::RestartPolicy;
 use std::time::Duration;
 
 /// The maximum number of masters in a plan, and of entries in a client's list.
-pub const MAX_MASTERS: usize = 8;
+pub(crate) const MAX_MASTERS: usize = 8;
 
 /// A duration longer than any history, for permanent faults and lost messages.
-pub const FOREVER: Duration = Duration::from_secs(120);
+pub(crate) const FOREVER: Duration = Duration::from_secs(120);
 
 /// The input of a run, which determines its history.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,39 +53,39 @@ pub struct Setting {
     /// How fast each master's wall clock runs, in parts per million above true time.
     pub clocks_ppm: [i32; MAX_MASTERS],
     /// Each master's wall-clock offset, in hours.
-    pub clocks_ahead: [i32; MAX_MASTERS],
+    pub(crate) clocks_ahead: [i32; MAX_MASTERS],
     /// Each master's extra reply latency.
-    pub slow_by: [Duration; MAX_MASTERS],
+    pub(crate) slow_by: [Duration; MAX_MASTERS],
     /// The data that survives a master's crash.
     pub persistence: Persistence,
     /// Whether the deployment is new. Otherwise every master starts with an admission marker and
     /// may vote at once.
-    pub is_new: bool,
+    pub(crate) is_new: bool,
     /// The masters' uptime at the start.
-    pub age: Duration,
+    pub(crate) age: Duration,
     /// Each master's initial fencing counter. Failed attempts make real counters diverge.
-    pub counters: [u8; MAX_MASTERS],
+    pub(crate) counters: [u8; MAX_MASTERS],
     /// The clients' policy for restarted masters.
     pub restarts: RestartPolicy,
     /// The TTL of all locks.
     pub ttl: Duration,
     /// The TTL that extensions request, if it differs from `ttl`.
-    pub extension: Option<Duration>,
+    pub(crate) extension: Option<Duration>,
     /// The maximum TTL, which is also the length of the restart quarantine.
-    pub max_ttl: Duration,
+    pub(crate) max_ttl: Duration,
     /// The minimum one-way network delay.
-    pub least_delay: Duration,
+    pub(crate) least_delay: Duration,
     /// The maximum one-way network delay without faults.
-    pub most_delay: Duration,
+    pub(crate) most_delay: Duration,
     /// How long an orphaned key may remain when no fault obstructs its deletion.
-    pub soon: Duration,
+    pub(crate) soon: Duration,
     /// Whether a SET from a broken connection may arrive after its rollback, leaving a key that
     /// stays until it expires.
-    pub late_sets: bool,
+    pub(crate) late_sets: bool,
     /// What the protected resource checks.
     pub resource: Barrier,
     /// The time limit of the run.
-    pub ends: Time,
+    pub(crate) ends: Time,
 }
 
 /// The data that survives a master's crash.
@@ -103,9 +105,9 @@ pub struct Barrier {
     /// Rejects a pair of fencing token and owner token that is older than the newest seen.
     pub fence: bool,
     /// Deduplicates writes by job ID.
-    pub idempotency_key: bool,
+    pub(crate) idempotency_key: bool,
     /// Check-and-set: a read stores the owner token, and a write requires it to be unchanged.
-    pub token: bool,
+    pub(crate) token: bool,
 }
 
 impl Default for Setting {

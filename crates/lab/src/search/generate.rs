@@ -81,7 +81,7 @@ pub fn draw(world: World, seed: u64) -> Plan {
 }
 
 /// Like [`draw`], with another maximum number of faults.
-pub fn draw_with(world: World, faults: u8, seed: u64) -> Plan {
+pub(crate) fn draw_with(world: World, faults: u8, seed: u64) -> Plan {
     draw_on(world, world.masters(), faults, seed)
 }
 

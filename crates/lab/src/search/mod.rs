@@ -9,7 +9,8 @@ pub mod shrink;
 mod untried;
 
 pub use custom::Plans;
-pub use generate::{FAULTS, World, draw, draw_with};
+pub(crate) use generate::draw_with;
+pub use generate::{FAULTS, World, draw};
 pub use untried::not_tried;
 
 use crate::claims::{Claim, Findings, Judge};
@@ -282,7 +283,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(debug_assertions, ignore = "slow")]
-    fn the_same_seeds_give_the_same_histories_and_verdicts_for_ever() {
+    fn the_same_seeds_give_the_same_histories_and_verdicts() {
         let (mut history, mut judge) = (History::default(), Judge::default());
         let found = World::ALL.map(|world| {
             let (mut histories, mut verdicts) = (0, 0);

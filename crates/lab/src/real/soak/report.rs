@@ -24,7 +24,7 @@ pub struct Report {
     /// The number of injected faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// The acquisition latencies, sorted.
-    pub waits: Vec<Duration>,
+    pub(crate) waits: Vec<Duration>,
     claims: [Counts; Claim::ALL.len()],
     stalled: [u64; Claim::ALL.len()],
     /// The resource usage of the client that is never killed, after the first and the last part.

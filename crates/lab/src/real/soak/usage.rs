@@ -30,7 +30,7 @@ impl Usage {
     }
 
     /// Whether usage has not grown since `earlier`, apart from normal fluctuation.
-    pub fn is_steady_since(&self, earlier: &Self) -> bool {
+    pub(crate) fn is_steady_since(&self, earlier: &Self) -> bool {
         /// Slack for memory that the allocator retains after a burst, on top of 25% growth.
         const MEMORY_SLACK_KIB: u64 = 16 * 1024;
         /// Slack for reconnects and pub/sub connections.

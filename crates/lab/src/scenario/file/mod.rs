@@ -38,17 +38,6 @@ use std::fmt;
 const VERSION: i64 = 1;
 
 /// An editable scenario. [`Display`](fmt::Display) writes it as TOML.
-///
-/// ```
-/// use quorumlock_lab::claims::{Claim, Verdict};
-/// use quorumlock_lab::scenario::ScenarioFile;
-///
-/// let mut file = ScenarioFile::parse(b"version = 1\n[[client]]\n[[client]]")?;
-/// assert_eq!(file.run().findings.verdict(Claim::Once), Verdict::Upheld);
-/// file.apply(&["lock=none".parse()?])?;
-/// assert_eq!(file.run().findings.verdict(Claim::Once), Verdict::Broken);
-/// # Ok::<(), quorumlock_lab::scenario::FileError>(())
-/// ```
 #[derive(Clone, Debug)]
 pub struct ScenarioFile {
     /// The headline.
@@ -56,7 +45,7 @@ pub struct ScenarioFile {
     /// What happens and why. Like the next three fields, it may be empty.
     pub story: String,
     /// The assumption that holds or is violated.
-    pub assumption: String,
+    pub(crate) assumption: String,
     /// Where the scenario comes from.
     pub source: String,
     /// The name of a similar scenario with a different outcome.
@@ -64,7 +53,7 @@ pub struct ScenarioFile {
     /// The seed for delays and backoff.
     pub seed: u64,
     /// The disabled rule.
-    pub without: Option<&'static Ablation>,
+    pub(crate) without: Option<&'static Ablation>,
     /// The expected verdicts, primary claim first.
     pub expected: Vec<(Claim, Verdict)>,
     setting: Setting,
