@@ -150,7 +150,9 @@ fn every_scenario_has_a_twin_that_ends_differently() {
     for (name, family, scenario) in files() {
         let twin = files().find(|(other, ..)| *other == scenario.twin);
         let (_, twin_family, twin) = twin.expect(name);
-        assert_eq!(twin_family, family, "{name}");
+        // The basics all end well, so their twins are the failures of other families.
+        assert_eq!(twin_family == family, family != "The basics", "{name}");
+
         let differs = |(claim, verdict): &(Claim, Verdict)| {
             let other = twin.expected.iter().find(|(other, _)| other == claim);
             other.is_some_and(|(_, other)| other != verdict)
