@@ -101,10 +101,6 @@ pub use request::Lock;
 pub use session::Holder;
 pub use transaction::{TransactionLock, within};
 
-// The earlier name, kept for compatibility.
-#[doc(hidden)]
-pub use self::TransactionLock as Within;
-
 /// The client this is built on, for its configuration, transactions and TLS connectors.
 pub use tokio_postgres;
 
