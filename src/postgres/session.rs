@@ -6,7 +6,8 @@
 use super::fault::from_postgres;
 use super::key::{LABEL_PREFIX, LockId, ServerKey};
 use super::libpq::close_notify::CloseNotify;
-use super::libpq::transport::{Connection, Target};
+use super::libpq::login::LoggedIn;
+use super::libpq::transport::Target;
 use super::limit::Slot;
 use super::primary::PrimaryClient;
 use crate::master::{Fault, FaultKind};
@@ -24,7 +25,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{AsyncMessage, Client, Row, Statement};
+use tokio_postgres::{AsyncMessage, Row, Statement};
 
 /// The timeout for statements that do not wait for a lock.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -130,12 +131,13 @@ impl Holder {
 impl Session {
     /// Spawns the connection on the current runtime. It can take no lock until the connector has
     /// filled in the server's details.
-    pub(super) fn new(
-        client: Client,
-        mut connection: Connection,
-        socket: Socket,
-        target: Target,
-    ) -> Self {
+    pub(super) fn new(logged_in: LoggedIn) -> Self {
+        let LoggedIn {
+            client,
+            mut connection,
+            socket,
+            target,
+        } = logged_in;
         let ended = watch::Sender::new(None);
         let unreplicated = Arc::new(AtomicBool::new(false));
         Self {

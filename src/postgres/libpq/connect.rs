@@ -158,14 +158,15 @@ impl Connector {
             timeout: self.timeout().saturating_sub(clock::now().since(began)),
         };
 
-        match &self.optional_tls {
+        let logged_in = match &self.optional_tls {
             Some(tls) if login.target.is_tcp() => tls.log_in(&login).await,
             _ => {
                 login
                     .start(login.open().await?, self.handshake(&login.target))
                     .await
             }
-        }
+        };
+        logged_in.map(Session::new)
     }
 
     async fn config_for(

@@ -4,7 +4,6 @@ use super::transport::{Connection, Handshake, Socket, Target};
 use super::worker::Worker;
 use crate::master::{Fault, FaultKind, Reason};
 use crate::postgres::fault::{from_io, with_timeout};
-use crate::postgres::session::Session;
 use crate::sys::clock;
 use redis::io::tcp::socket2;
 use std::sync::Arc;
@@ -26,6 +25,15 @@ pub(super) struct Opened<S = Socket> {
     pub(super) time_left: Duration,
 }
 
+/// A connection whose login has succeeded, and whose I/O has not been started.
+pub(crate) struct LoggedIn {
+    pub(crate) client: Client,
+    pub(crate) connection: Connection,
+    /// A duplicate of the connection's socket.
+    pub(crate) socket: socket2::Socket,
+    pub(crate) target: Target,
+}
+
 impl Login<'_> {
     pub(super) async fn open(&self) -> Result<Opened, Fault> {
         let began = clock::now();
@@ -42,13 +50,13 @@ impl Login<'_> {
         &self,
         opened: Opened,
         tls: Arc<dyn Handshake>,
-    ) -> Result<Session, Fault> {
+    ) -> Result<LoggedIn, Fault> {
         let host = self.target.name.clone();
         let handshake = |config, socket| async move { tls.start(config, socket, &host).await };
         self.finish(opened, handshake).await
     }
 
-    pub(super) async fn in_plaintext(&self, opened: Opened) -> Result<Session, Fault> {
+    pub(super) async fn in_plaintext(&self, opened: Opened) -> Result<LoggedIn, Fault> {
         self.start(opened, Arc::new(NoTls)).await
     }
 
@@ -57,14 +65,18 @@ impl Login<'_> {
         &self,
         opened: Opened<S>,
         handshake: impl FnOnce(Config, S) -> F,
-    ) -> Result<Session, Fault>
+    ) -> Result<LoggedIn, Fault>
     where
         F: Future<Output = Result<(Client, Connection), Fault>> + Send + 'static,
     {
         let handshake = handshake(self.config.clone(), opened.stream);
         let (client, connection) = self.worker.run(opened.time_left, handshake).await?;
-        let target = self.target.clone();
-        Ok(Session::new(client, connection, opened.duplicate, target))
+        Ok(LoggedIn {
+            client,
+            connection,
+            socket: opened.duplicate,
+            target: self.target.clone(),
+        })
     }
 }
 

@@ -6,7 +6,7 @@ pub(super) mod config;
 pub(super) mod connect;
 pub(super) mod conninfo;
 pub(super) mod credentials;
-mod login;
+pub(super) mod login;
 mod negotiation;
 pub(super) mod optional_tls;
 mod pooler;

@@ -8,12 +8,11 @@
 
 use super::authentication::Authentication;
 use super::close_notify;
-use super::login::{Login, Opened, is_refusal, may_require_tls};
+use super::login::{LoggedIn, Login, Opened, is_refusal, may_require_tls};
 use super::negotiation::{Failure, negotiate, request_tls};
 use super::transport::{Connection, Handshake, Socket, Target};
 use crate::master::{Fault, FaultKind, Reason};
 use crate::postgres::fault::from_postgres;
-use crate::postgres::session::Session;
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use tokio_postgres::config::{SslMode, SslNegotiation};
@@ -45,14 +44,14 @@ impl OptionalTls {
         }
     }
 
-    pub(super) async fn log_in(&self, login: &Login<'_>) -> Result<Session, Fault> {
+    pub(super) async fn log_in(&self, login: &Login<'_>) -> Result<LoggedIn, Fault> {
         match self.preference {
             Preference::Tls => self.tls_first(login).await,
             Preference::Plaintext => self.plaintext_first(login).await,
         }
     }
 
-    async fn tls_first(&self, login: &Login<'_>) -> Result<Session, Fault> {
+    async fn tls_first(&self, login: &Login<'_>) -> Result<LoggedIn, Fault> {
         let mut outcome = self.over_tls(login).await;
 
         // One broken connection is no evidence against TLS, and the server may have accepted the password.
@@ -61,28 +60,28 @@ impl OptionalTls {
         }
 
         let failure = match outcome {
-            Ok(session) => return Ok(session),
+            Ok(logged_in) => return Ok(logged_in),
             Err(Failure::NotOffered(opened)) => return login.in_plaintext(opened).await,
             Err(Failure::Unrelated(fault)) => return Err(fault),
             Err(Failure::Stalled) => return Err(stalled(login).because(Reason::StalledTls)),
             Err(failure) => failure,
         };
 
-        let session = login.in_plaintext(login.open().await?).await;
-        session.map_err(|in_plaintext| explain(login, failure, in_plaintext))
+        let logged_in = login.in_plaintext(login.open().await?).await;
+        logged_in.map_err(|in_plaintext| explain(login, failure, in_plaintext))
     }
 
-    async fn plaintext_first(&self, login: &Login<'_>) -> Result<Session, Fault> {
+    async fn plaintext_first(&self, login: &Login<'_>) -> Result<LoggedIn, Fault> {
         let refusal = match login.in_plaintext(login.open().await?).await {
             Err(fault) if is_refusal(&fault) => fault,
             outcome => return outcome,
         };
 
-        let session = self.over_tls(login).await;
-        session.map_err(|failure| explain(login, failure, refusal))
+        let logged_in = self.over_tls(login).await;
+        logged_in.map_err(|failure| explain(login, failure, refusal))
     }
 
-    async fn over_tls(&self, login: &Login<'_>) -> Result<Session, Failure> {
+    async fn over_tls(&self, login: &Login<'_>) -> Result<LoggedIn, Failure> {
         let opened = login.open().await.map_err(Failure::Unrelated)?;
         let encrypted = negotiate(&self.connector, login, opened).await?;
         log_in_encrypted(login, encrypted).await
@@ -108,12 +107,12 @@ impl OptionalTls {
 async fn log_in_encrypted(
     login: &Login<'_>,
     opened: Opened<close_notify::Stream>,
-) -> Result<Session, Failure> {
+) -> Result<LoggedIn, Failure> {
     let authentication = Authentication::default();
     let start = |config, stream| start_encrypted(config, stream, authentication.clone());
 
-    let session = login.finish(opened, start).await;
-    session.map_err(|fault| match authentication.is_accepted() {
+    let logged_in = login.finish(opened, start).await;
+    logged_in.map_err(|fault| match authentication.is_accepted() {
         true => Failure::Unrelated(fault),
         false => Failure::classify(fault, Failure::Login),
     })
