@@ -3,13 +3,17 @@
 //! Invariant: a lock is handed out for its watchdog at most once.
 
 use super::key::LockId;
-use super::state::LockState;
 use crate::sys::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 /// A held lock: its key, whether it is shared, and its number within the handle.
-type Entry = (LockId, bool, u64);
+pub(super) type Entry = (LockId, bool, u64);
+
+/// A held lock whose watchdog starts later. Most locks are released before they need one.
+pub(super) trait Watched: Send + Sync {
+    fn start_watchdog(self: Arc<Self>);
+}
 
 #[derive(Default)]
 pub(super) struct Registry {
@@ -18,23 +22,23 @@ pub(super) struct Registry {
 
 struct Registered {
     /// Present until the watchdog starts.
-    unwatched: Option<Arc<LockState>>,
+    unwatched: Option<Arc<dyn Watched>>,
     /// A waiter of this handle has warned of the hold.
     is_warned_of: bool,
 }
 
 impl Registry {
-    pub(super) fn insert(&self, state: &Arc<LockState>) {
+    pub(super) fn insert(&self, entry: Entry, held: Arc<dyn Watched>) {
         let registered = Registered {
-            unwatched: Some(Arc::clone(state)),
+            unwatched: Some(held),
             is_warned_of: false,
         };
-        lock(&self.locks).insert(entry(state), registered);
+        lock(&self.locks).insert(entry, registered);
     }
 
     /// Idempotent.
-    pub(super) fn remove(&self, state: &LockState) {
-        lock(&self.locks).remove(&entry(state));
+    pub(super) fn remove(&self, entry: Entry) {
+        lock(&self.locks).remove(&entry);
     }
 
     /// Whether a held lock conflicts with such a request.
@@ -58,16 +62,12 @@ impl Registry {
         lock(&self.locks).range(readers).next().is_some()
     }
 
-    /// Passes each lock without a watchdog to `start`, which must not call the registry.
-    pub(super) fn watch_new(&self, start: impl FnMut(Arc<LockState>)) {
+    /// Starts the watchdog of each lock that has none. Starting one must not call the registry.
+    pub(super) fn watch_new(&self) {
         let mut locks = lock(&self.locks);
         locks
             .values_mut()
             .filter_map(|held| held.unwatched.take())
-            .for_each(start);
+            .for_each(Watched::start_watchdog);
     }
-}
-
-fn entry(state: &LockState) -> Entry {
-    (state.id, state.shared, state.trace.number())
 }

@@ -8,6 +8,7 @@ use super::callers::Caller;
 use super::fault::with_timeout;
 use super::key::LockId;
 use super::pool::{Pool, TICK};
+use super::registry::{Entry, Watched};
 use super::session::{RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
@@ -43,6 +44,12 @@ pub(super) struct LockState {
     pub(super) released: SetOnce<Result<Released, Fault>>,
 }
 
+impl Watched for LockState {
+    fn start_watchdog(self: Arc<Self>) {
+        self.pool.spawn(Arc::clone(&self).watchdog());
+    }
+}
+
 impl LockState {
     /// Registers the lock with its handle. Most locks end before they need a watchdog, so it starts at
     /// the pool's next tick, unless it has work before then.
@@ -50,7 +57,8 @@ impl LockState {
         let state = Arc::new(self);
         let pool = &state.pool;
         pool.callers.add_lock(&state.caller, state.trace.number());
-        pool.registry.insert(&state);
+        pool.registry
+            .insert(state.entry(), Arc::<Self>::clone(&state));
         // Checked after registering, so that either this or the pool sees the session end.
         let after_tick = state.current().clone().poll(clock::now().plus(2 * TICK));
         if !matches!(after_tick, HoldAction::WaitUntil(_)) {
@@ -62,8 +70,12 @@ impl LockState {
     /// Idempotent.
     fn unregister(&self) {
         let pool = &self.pool;
-        pool.registry.remove(self);
+        pool.registry.remove(self.entry());
         pool.callers.remove_lock(&self.caller, self.trace.number());
+    }
+
+    fn entry(&self) -> Entry {
+        (self.id, self.shared, self.trace.number())
     }
 
     /// The lease, brought up to date with the connection and the clock.
@@ -133,7 +145,7 @@ impl LockState {
         }
     }
 
-    pub(super) async fn watchdog(self: Arc<Self>) {
+    async fn watchdog(self: Arc<Self>) {
         loop {
             let action = self.current().poll(clock::now());
             match action {
