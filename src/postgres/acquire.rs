@@ -6,7 +6,6 @@ use super::callers::{Caller, Pending};
 use super::fault::with_timeout;
 use super::guard::Guard;
 use super::key::{Key, LABEL_PREFIX, LockId, ServerKey};
-use super::periods::Lookups;
 use super::places::{Place, Successor};
 use super::pool::{FirstTry, Pool};
 use super::session::RESPONSE_TIMEOUT;
@@ -65,7 +64,6 @@ impl Bounds {
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) pool: Arc<Pool>,
-    pub(super) periods: Arc<Lookups>,
     pub(super) key: Key,
     pub(super) shared: bool,
     /// An option that was set through [`any`](crate::any), and is refused.
@@ -116,7 +114,7 @@ impl Request {
     fn validate(&self) -> Result<Lease, BadInput> {
         self.key.check(&self.pool.prefix)?;
         if let Some(option) = self.unsupported {
-            return Err(super::unsupported(option));
+            return Err(unsupported(option));
         }
         if self.shared && self.fenced {
             return Err(BadInput::SharedFence);
@@ -567,6 +565,14 @@ impl<'a> Acquisition<'a> {
 
     fn waited(&self) -> Duration {
         clock::now().since(self.began)
+    }
+}
+
+/// The error for a kind of lock that only Redis masters offer.
+pub(crate) fn unsupported(kind: &'static str) -> BadInput {
+    BadInput::Incompatible {
+        one: kind,
+        other: "PostgreSQL",
     }
 }
 

@@ -93,6 +93,7 @@ mod session;
 mod state;
 mod transaction;
 
+pub(crate) use acquire::unsupported;
 pub use guard::{Guard, Held};
 pub use handle::{Builder, Locks};
 pub use key::Key;
@@ -103,11 +104,3 @@ pub use transaction::{TransactionLock, within};
 
 /// The client this is built on, for its configuration, transactions and TLS connectors.
 pub use tokio_postgres;
-
-/// The error for a kind of lock that only Redis masters offer.
-pub(crate) fn unsupported(kind: &'static str) -> crate::quorum::BadInput {
-    crate::quorum::BadInput::Incompatible {
-        one: kind,
-        other: "PostgreSQL",
-    }
-}

@@ -17,13 +17,15 @@ use std::time::Duration;
 /// By default the lock is exclusive and the request waits indefinitely.
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until it is run or acquired"]
-pub struct Lock(pub(super) Request);
+pub struct Lock {
+    pub(super) request: Request,
+    pub(super) periods: Arc<Lookups>,
+}
 
 impl Lock {
     pub(super) fn new(pool: Arc<Pool>, periods: Arc<Lookups>, key: Key) -> Self {
-        Self(Request {
+        let request = Request {
             pool,
-            periods,
             key,
             shared: false,
             unsupported: None,
@@ -34,12 +36,13 @@ impl Lock {
             max_hold: None,
             on_refusal: None,
             caller: None,
-        })
+        };
+        Self { request, periods }
     }
 
     /// Makes the request fail, because advisory locks lack this option.
     pub(crate) fn unsupported(mut self, option: &'static str) -> Self {
-        self.0.unsupported = Some(option);
+        self.request.unsupported = Some(option);
         self
     }
 
@@ -48,7 +51,7 @@ impl Lock {
     /// If that caller holds a lock of this handle, the request is nested and gets a connection first.
     #[doc(hidden)]
     pub fn caller(mut self, id: usize) -> Self {
-        self.0.caller = Some(Caller::Named(id));
+        self.request.caller = Some(Caller::Named(id));
         self
     }
 
@@ -56,7 +59,7 @@ impl Lock {
     ///
     /// It cannot be [fenced](Self::fenced): each holder's token would make the others stale.
     pub fn shared(mut self) -> Self {
-        self.0.shared = true;
+        self.request.shared = true;
         self
     }
 
@@ -68,7 +71,7 @@ impl Lock {
     ///
     /// The TTL is capped at the server's `quorumlock.longest_ttl`, 30 s by default.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.0.ttl = ttl;
+        self.request.ttl = ttl;
         self
     }
 
@@ -76,19 +79,19 @@ impl Lock {
     ///
     /// This locks nothing yet: it returns the request, to [`acquire`](Self::acquire) or run.
     pub fn wait(mut self, at_most: Duration) -> Self {
-        self.0.wait = at_most;
+        self.request.wait = at_most;
         self
     }
 
     /// Requires more than this much validity when the guard is returned; zero by default.
     pub fn min_validity(mut self, least: Duration) -> Self {
-        self.0.min_validity = least;
+        self.request.min_validity = least;
         self
     }
 
     /// Stops extending after this time, so that the lock is lost and released within another TTL.
     pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.0.max_hold = Some(longest);
+        self.request.max_hold = Some(longest);
         self
     }
 
@@ -99,7 +102,7 @@ impl Lock {
     ///
     /// [Present it](super::barriers::fence) before you read what decides a write, and with every write.
     pub fn fenced(mut self) -> Self {
-        self.0.fenced = true;
+        self.request.fenced = true;
         self
     }
 
@@ -107,7 +110,7 @@ impl Lock {
     ///
     /// The callback runs in the waiting task and delays it.
     pub fn on_refusal(mut self, callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
-        self.0.on_refusal = Some(OnRefusal::new(callback));
+        self.request.on_refusal = Some(OnRefusal::new(callback));
         self
     }
 
@@ -132,7 +135,7 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future cancels the wait and releases anything granted.
     pub async fn acquire(self) -> Result<Guard, Error> {
-        self.0.acquire().await
+        self.request.acquire().await
     }
 
     /// Tries once, without waiting for a holder.

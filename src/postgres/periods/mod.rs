@@ -87,12 +87,12 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future releases in the background. An at-most-once period may still be recorded.
     pub async fn acquire_if_due(self, period: Period) -> Result<Job<Guard>, Error> {
-        check_exclusive(self.0.shared)?;
+        check_exclusive(self.request.shared)?;
         match self.clone().acquire().await {
             Ok(guard) => check_job(guard, period).await,
             Err(error) if error.is_held() && self.is_recorded(period).await => {
-                let telemetry = &self.0.pool.telemetry;
-                telemetry.count_job(&self.0.key.resources(), JobOutcome::Skipped);
+                let telemetry = &self.request.pool.telemetry;
+                telemetry.count_job(&self.request.key.resources(), JobOutcome::Skipped);
                 Ok(Job::Done { released: None })
             }
             Err(error) => Err(error),
@@ -109,7 +109,7 @@ impl Lock {
     /// # Cancel safety
     /// If the future is dropped, the record may still be deleted.
     pub async fn forget_period(self) -> Result<Option<SystemTime>, Error> {
-        check_exclusive(self.0.shared)?;
+        check_exclusive(self.request.shared)?;
         let guard = self.acquire().await?;
         let forgotten = Record::run(&guard.state, Record::forget).await;
         drop(guard.release().await);
@@ -118,9 +118,9 @@ impl Lock {
 
     /// Reads the record without the lock. One that cannot be read does not count.
     async fn is_recorded(&self, period: Period) -> bool {
-        let request = &self.0;
+        let request = &self.request;
         let id = request.key.on_server(&request.pool.prefix).id;
-        let recorded = request.periods.last_period(&request.pool, id).await;
+        let recorded = self.periods.last_period(&request.pool, id).await;
         recorded.is_ok_and(|recorded| period.is_done_by(recorded))
     }
 }
