@@ -102,14 +102,27 @@ fn misreported_outage(
     call: &Call,
     error: &Error,
 ) -> Option<&'static str> {
-    let (request, health) = (&call.request, health_of(plan, history, call, error));
-    if error
-        .masters()
-        .iter()
-        .any(|answer| is_wrongly_blamed(health, call, answer))
-    {
+    let health = health_of(plan, history, call, error);
+    let mut answers = error.masters().iter();
+    if answers.any(|answer| is_wrongly_blamed(health, call, answer)) {
         return Some("blames a healthy master");
     }
+
+    concealed_outage(plan, history, call, error).or_else(|| {
+        is_invented_outage(plan, history, call, error)
+            .then_some("reports an outage of healthy masters")
+    })
+}
+
+/// How the error of `call` conceals that no quorum answered, if it does.
+fn concealed_outage(
+    plan: &Plan,
+    history: &History,
+    call: &Call,
+    error: &Error,
+) -> Option<&'static str> {
+    let request = &call.request;
+
     // After a TTL without a reply, no earlier answer says anything about the lock.
     let lately = Health::during(plan, history, call.from.saturating_sub(TTL), call.until);
     let answering = request
@@ -117,43 +130,64 @@ fn misreported_outage(
         .iter()
         .filter(|master| !lately.is_cut_off(request.client, **master))
         .count();
-    let is_own = || is_behind_own(plan, history, call);
-    if answering < quorum_of(request.list.len())
-        && !is_own()
-        && !error.is_bad_configuration()
-        && !health.was_paused(request.client)
-    {
-        if answering == 0 && error.is_held() {
-            return Some("reports a holder, but reached no master");
-        }
-        // A denial can decide an attempt before the silent masters have timed out.
-        if !(error.is_unreachable() || error.is_held() && error.denied() > 0) {
-            return Some("reached no quorum, but does not say so");
-        }
+    if answering >= quorum_of(request.list.len()) {
+        return None;
     }
-    // An attempt is repeated when its sockets break, even in a single try. A period's record is not
-    // read again, and a group's primary must first be found.
+
+    let has_other_cause = is_behind_own(plan, history, call)
+        || error.is_bad_configuration()
+        || health_of(plan, history, call, error).was_paused(request.client);
+    if has_other_cause {
+        return None;
+    }
+
+    if answering == 0 && error.is_held() {
+        return Some("reports a holder, but reached no master");
+    }
+
+    // A denial can decide an attempt before the silent masters have timed out.
+    let was_denied = error.is_held() && error.denied() > 0;
+    (!error.is_unreachable() && !was_denied).then_some("reached no quorum, but does not say so")
+}
+
+/// Whether the error of `call` reports an outage, although the masters should have served it.
+fn is_invented_outage(plan: &Plan, history: &History, call: &Call, error: &Error) -> bool {
+    if !error.is_unreachable() && !error.is_too_slow() {
+        return false;
+    }
+
+    let request = &call.request;
+    let health = health_of(plan, history, call, error);
+    let had_grounds = !health.is_unsuspected(request) || met_silence(health, request);
+    if had_grounds {
+        return false;
+    }
+
+    health.are_all_healthy(request) || should_survive_reset(plan, history, call, error)
+}
+
+/// Whether all that disturbed `call` was one reset, after which its attempt is repeated even in a single try.
+fn should_survive_reset(plan: &Plan, history: &History, call: &Call, error: &Error) -> bool {
+    let request = &call.request;
+
+    // A group's primary must first be found, and a period's record is not read again.
+    if plan.group.is_some() || request.job.is_periodic() {
+        return false;
+    }
+
     let is_reset = |fault: &&Fault| {
         matches!(fault.0, Kind::Reset(_))
             && (call.from.saturating_sub(RECOVERY)..=call.until).contains(&fault.1)
     };
-    // A wait must end at its deadline. Until the new socket works, a reset looks like a crash.
-    let leaves_time = |reset: &Fault| !error.is_wait_timeout() || reset.1 + RECONNECT < call.until;
-    let survives_reset = || {
-        let resets = Vec::from_iter(history.faults.iter().filter(is_reset));
-        plan.group.is_none()
-            && !request.job.is_periodic()
-            && matches!(resets[..], [reset] if leaves_time(reset))
-            && request
-                .list
-                .iter()
-                .all(|master| health.is_route_healthy(request.client, *master))
+    let [reset] = Vec::from_iter(history.faults.iter().filter(is_reset))[..] else {
+        return false;
     };
-    ((error.is_unreachable() || error.is_too_slow())
-        && health.is_unsuspected(request)
-        && !met_silence(health, request)
-        && (health.are_all_healthy(request) || survives_reset()))
-    .then_some("reports an outage of healthy masters")
+
+    // A wait must end at its deadline. Until the new socket works, a reset looks like a crash.
+    let leaves_time = !error.is_wait_timeout() || reset.1 + RECONNECT < call.until;
+    let health = health_of(plan, history, call, error);
+    let is_healthy = |master: &usize| health.is_route_healthy(request.client, *master);
+    leaves_time && request.list.iter().all(is_healthy)
 }
 
 /// What the error of `call` gets wrong about the holder, if anything.
