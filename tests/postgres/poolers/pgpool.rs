@@ -151,18 +151,26 @@ async fn every_statement_is_marked_for_the_primary() {
     pass_barriers(&locks, &server.url()).await;
 
     let log = server.log();
-    let statements: Vec<_> = log
+    let statements = log
         .lines()
         .filter_map(|line| line.split_once("LOG:  ")?.1.split_once(": "))
         .filter(|(kind, _)| *kind == "statement" || kind.starts_with("execute "))
-        .map(|(_, sql)| sql)
-        .collect();
-    assert!(!statements.is_empty(), "{log}");
+        .map(|(_, sql)| sql);
 
     let of_this_test = [LOCKS, "START TRANSACTION", "BEGIN", "COMMIT"];
-    for sql in statements {
-        let is_ours = !of_this_test.iter().any(|start| sql.starts_with(start));
-        assert!(!is_ours || sql.starts_with("/*NO LOAD BALANCE*/"), "{sql}");
+    let is_ours = |sql: &&str| !of_this_test.iter().any(|start| sql.starts_with(start));
+    let ours = Vec::from_iter(statements.filter(is_ours));
+    for function in [
+        "pg_try_advisory_lock",
+        "pg_advisory_xact_lock",
+        "quorumlock.fence",
+    ] {
+        let is_logged = ours.iter().any(|sql| sql.contains(function));
+        assert!(is_logged, "{function}: {log}");
+    }
+
+    for sql in ours {
+        assert!(sql.starts_with("/*NO LOAD BALANCE*/"), "{sql}");
         assert!(!sql.starts_with("/*NO LOAD BALANCE*/ SELECT"), "{sql}");
     }
 }
