@@ -16,6 +16,7 @@ pub(crate) const PLAIN: &str = "ssl=f";
 const FAILS: &str = "fails";
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
+const P521: &str = "ec -pkeyopt ec_paramgen_curve:P-521";
 // SCRAM would take an unoptimized client long for each row.
 pub(crate) const OPTIONAL: &str = "host all app all password";
 pub(crate) const REQUIRED: &str = "hostssl all app all password";
@@ -215,7 +216,7 @@ async fn prefer_uses_plaintext_only_with_a_key_that_rustls_lacks() {
     server
         .sql("ALTER SYSTEM RESET ssl_max_protocol_version")
         .unwrap();
-    offer_tls(&server, &P256.replace("256", "521"), "-extfile extensions");
+    offer_tls(&server, P521, "-extfile extensions");
     compare(
         &server,
         OPTIONAL,

@@ -22,6 +22,7 @@ async fn refusal_with(key: &str, settings: &str) -> Fault {
     refusal(&format!("{url}?tls_fingerprint={pin}")).await
 }
 
+const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 const P521: &str = "ec -pkeyopt ec_paramgen_curve:P-521";
 
 #[tokio::test]
@@ -36,13 +37,13 @@ async fn an_unsupported_server_key_is_named() {
 
 #[tokio::test]
 async fn only_a_refusal_after_the_certificate_is_blamed_on_the_login() {
-    let (p256, tls12) = (P521.replace("521", "256"), "--tls-protocols TLSv1.2");
-    let fault = refusal_with(&p256, &format!("{tls12} --tls-auth-clients yes")).await;
+    let tls12 = "--tls-protocols TLSv1.2";
+    let fault = refusal_with(P256, &format!("{tls12} --tls-auth-clients yes")).await;
     assert_eq!(fault.kind(), FaultKind::Auth, "{fault}");
     assert!(fault.to_string().contains("client certificate"), "{fault}");
 
     let old_cipher = format!("{tls12} --tls-ciphers ECDHE-ECDSA-AES128-SHA");
-    for (key, settings) in [(P521, tls12), (&p256, &old_cipher)] {
+    for (key, settings) in [(P521, tls12), (P256, &old_cipher)] {
         let fault = refusal_with(key, settings).await;
         assert_eq!(fault.kind(), FaultKind::WrongPlace, "{fault}");
         assert!(fault.to_string().contains("in common"), "{fault}");
