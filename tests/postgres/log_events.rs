@@ -1,7 +1,7 @@
 //! Log events for a wait that may never succeed, and for the connection limit (feature `tracing`).
 
 use crate::pool::{LIMIT, hold, small_server};
-use crate::support::{completes, secs};
+use crate::support::{between_polls, completes, secs};
 use crate::{locks, ms};
 use quorumlock::postgres::{Key, Locks};
 use std::fmt::{Debug, Write};
@@ -73,7 +73,12 @@ async fn a_second_read_lock_behind_a_writer_is_explained() {
         let _first = first.lock(name).shared().acquire().await.unwrap();
         tokio::spawn(writer.lock(name).acquire());
         let second = locks.lock(name).shared();
-        completes(async { while second.clone().try_acquire().await.is_ok() {} }).await;
+        completes(async {
+            while second.clone().try_acquire().await.is_ok() {
+                between_polls().await;
+            }
+        })
+        .await;
         let error = second.wait(secs(7)).acquire().await.unwrap_err();
         let warnings = warnings.0.lock().unwrap();
         let is_advice = |line: &&str| line.contains(name) && line.contains(ADVICE);

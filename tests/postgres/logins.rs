@@ -2,7 +2,7 @@
 
 use crate::ms;
 use crate::pool::{hold, relay_to, relayed_database};
-use crate::support::{completes, eventually, secs};
+use crate::support::{between_polls, completes, eventually, secs};
 use quorumlock::postgres::tokio_postgres::NoTls;
 use quorumlock::postgres::tokio_postgres::tls::{MakeTlsConnect, NoTlsStream};
 use quorumlock::postgres::{Locks, Socket};
@@ -126,7 +126,12 @@ async fn a_burst_with_scram_is_served_and_loses_no_lock() {
     std::fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
     server.sql("SELECT pg_reload_conf()").unwrap();
     let url = |user| server.url().replace("postgres@", user);
-    completes(async { while Locks::connect(url("app@")).await.is_ok() {} }).await;
+    completes(async {
+        while Locks::connect(url("app@")).await.is_ok() {
+            between_polls().await;
+        }
+    })
+    .await;
 
     let locks = Locks::connect(url("app:secret@")).await.unwrap();
     let guard = locks.lock("job").ttl(secs(3)).acquire().await.unwrap();

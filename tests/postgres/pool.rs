@@ -1,6 +1,6 @@
 //! A handle's connections: their reuse and their limit.
 
-use crate::support::{completes, eventually, secs};
+use crate::support::{between_polls, completes, eventually, secs};
 use crate::{client, ms};
 use quorumlock::postgres::tokio_postgres::Client;
 use quorumlock::postgres::{Guard, Locks};
@@ -216,7 +216,9 @@ async fn waiters_do_not_starve_requests_for_free_locks() {
             .await
             .unwrap()
             .get::<_, bool>(0)
-        {}
+        {
+            between_polls().await;
+        }
     })
     .await;
     drop(hold(&locks, LIMIT).await);
@@ -280,7 +282,12 @@ async fn standby(server: &Postgres, function: &str, count: i64) -> (Locks, Clien
     for key in 1..=count {
         tokio::spawn(locks.lock(key).acquire());
     }
-    completes(async { while waiting(&leader).await.len() < 4 {} }).await;
+    completes(async {
+        while waiting(&leader).await.len() < 4 {
+            between_polls().await;
+        }
+    })
+    .await;
     (locks, leader)
 }
 
@@ -326,13 +333,23 @@ async fn a_waiter_does_not_wait_for_the_cleanup_of_its_dead_session() {
     let lock = "SELECT pg_advisory_lock(1)";
     holder.batch_execute(lock).await.unwrap();
     let waiter = tokio::spawn(locks.lock(1).wait(ms(3_200)).acquire());
-    completes(async { while waiting(&holder).await.is_empty() {} }).await;
+    completes(async {
+        while waiting(&holder).await.is_empty() {
+            between_polls().await;
+        }
+    })
+    .await;
 
     // The session ends without a word to the client, and new connections work.
     relay.answers(Rule::Drop);
     let end = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE NOT granted";
     holder.batch_execute(end).await.unwrap();
-    completes(async { while !waiting(&holder).await.is_empty() {} }).await;
+    completes(async {
+        while !waiting(&holder).await.is_empty() {
+            between_polls().await;
+        }
+    })
+    .await;
     sleep(ms(100)).await;
     relay.heal();
 

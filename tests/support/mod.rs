@@ -73,9 +73,14 @@ pub(crate) async fn eventually(within: Duration, mut condition: impl FnMut() -> 
         if watch.elapsed() > within {
             return false;
         }
-        tokio::time::sleep(ms(2)).await;
+        between_polls().await;
     }
     true
+}
+
+/// The pause in a loop that polls, which leaves the CPU to what it waits for.
+pub(crate) async fn between_polls() {
+    tokio::time::sleep(ms(2)).await;
 }
 
 /// Awaits a future, and panics after 10 s: well before a lock with the default TTL of 30 s expires.

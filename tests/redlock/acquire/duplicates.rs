@@ -3,7 +3,7 @@
 
 use super::{fault, faults, ms, secs, without_quarantine};
 use crate::fixture::{SHORTLY, connect_with};
-use crate::support::patient;
+use crate::support::{between_polls, patient};
 use quorumlock::{ErrorKind, FaultKind, Released, Restarts};
 use quorumlock_masters::{Close, Fleet, Relay, Stopwatch};
 
@@ -28,6 +28,7 @@ async fn case_34_a_duplicate_found_later_loses_both_votes() {
             Err(error) => assert!(error.is_unreachable(), "{error}"),
         }
         assert!(watch.elapsed() < secs(10), "the duplicate is not noticed");
+        between_polls().await;
     };
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     for (index, twin) in [(0, 1), (1, 0)] {
@@ -62,6 +63,7 @@ async fn case_34_what_a_duplicate_was_sent_is_undone() {
             break;
         }
         assert!(watch.elapsed() < secs(10), "the duplicate is not noticed");
+        between_polls().await;
     }
     drop(guard);
     fleet.assert_no_key("a", SHORTLY);
@@ -82,6 +84,7 @@ async fn case_34_removed_duplicate_blocks_no_master() {
     let watch = Stopwatch::start();
     while !both_excluded().await {
         assert!(watch.elapsed() < secs(10), "the duplicate is not noticed");
+        between_polls().await;
     }
     relay.refuse(true);
     relay.cut(Close::Reset);

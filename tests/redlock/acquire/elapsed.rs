@@ -2,7 +2,7 @@
 
 use super::{ms, secs};
 use crate::fixture::{SHORTLY, SOON, connect};
-use crate::support::patient;
+use crate::support::{between_polls, patient};
 use quorumlock::{ErrorKind, Loss, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
 
@@ -15,6 +15,7 @@ async fn relayed(fleet: &Fleet) -> (Vec<Relay>, Redlock) {
     let watch = Stopwatch::start();
     while redlock.status("all").await.unwrap().answered() < relays.len() {
         assert!(watch.elapsed() < secs(20), "not all of them are connected");
+        between_polls().await;
     }
     (relays, redlock)
 }

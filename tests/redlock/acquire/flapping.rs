@@ -2,6 +2,7 @@
 
 use super::{ms, secs};
 use crate::fixture::{SHORTLY, connect, default_timeouts};
+use crate::support::between_polls;
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Close, Fleet, Relay, Stopwatch, eventually, pause};
 use std::sync::Arc;
@@ -101,6 +102,7 @@ async fn case_18_truncated_reply_leaves_no_blocking_key() {
         let watch = Stopwatch::start();
         while !all_connected().await {
             assert!(watch.elapsed() < secs(10), "after {bytes} bytes");
+            between_polls().await;
         }
         relays[2].cut_mid_answer(bytes);
         let guard = redlock.lock("a").try_acquire().await.unwrap();
@@ -109,6 +111,7 @@ async fn case_18_truncated_reply_leaves_no_blocking_key() {
 
         while !all_connected().await {
             assert!(watch.elapsed() < secs(10), "after {bytes} bytes");
+            between_polls().await;
         }
         relays[1].cut_mid_answer(bytes);
         relays[2].cut_mid_answer(bytes);

@@ -7,6 +7,7 @@ use super::faulty_masters::{
 };
 use super::{faults, ms, secs};
 use crate::fixture::{SHORTLY, connect, connect_with, default_timeouts};
+use crate::support::between_polls;
 use quorumlock::{
     Builder, ErrorKind, FaultKind, KeyState, MasterAddress, Redlock, Released, Restarts, Status,
 };
@@ -35,7 +36,9 @@ async fn settle(redlock: &Redlock) {
         let not_yet = |state: &KeyState| matches!(state, KeyState::Failed(fault) if fault.kind() == FaultKind::NotConnected);
         status.masters().iter().any(|of| not_yet(of.state()))
     };
-    while untried(&redlock.status("a").await.unwrap()) && watch.elapsed() < secs(5) {}
+    while untried(&redlock.status("a").await.unwrap()) && watch.elapsed() < secs(5) {
+        between_polls().await;
+    }
 }
 
 /// With M3 faulty, the other two grant the lock before M3 times out.

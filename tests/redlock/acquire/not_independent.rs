@@ -2,7 +2,7 @@
 
 use super::{fault, faults, ms, secs, without_quarantine};
 use crate::fixture::{SHORTLY, connect, connect_with};
-use crate::support::await_admission;
+use crate::support::{await_admission, between_polls};
 use quorumlock::{Error, ErrorKind, FaultKind, KeyState, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, Server, Stopwatch, eventually};
 
@@ -84,6 +84,7 @@ async fn case_33_a_replicas_zero_does_not_say_that_the_lock_was_lost() {
     let watch = Stopwatch::start();
     while failed().await < 2 {
         assert!(watch.elapsed() < secs(10), "the replicas are not noticed");
+        between_polls().await;
     }
     let error = guard.release().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");

@@ -2,7 +2,7 @@
 
 use super::{ms, secs};
 use crate::fixture::{SHORTLY, SOON, connect_all_with};
-use crate::support::patient;
+use crate::support::{between_polls, patient};
 use quorumlock::{ErrorKind, Guard, Redlock, Released};
 use quorumlock_masters::{Flavour, Fleet, Server, Stopwatch, eventually};
 
@@ -30,6 +30,7 @@ async fn restart(redlock: &Redlock, server: &Server) {
     let watch = Stopwatch::start();
     while redlock.status("a").await.unwrap().answered() < 3 {
         assert!(watch.elapsed() < secs(10), "it does not join again");
+        between_polls().await;
     }
 }
 

@@ -1,6 +1,6 @@
 //! Credentials from a provider: rotation, and providers that are slow or fail.
 
-use crate::support::{completes, eventually, ms, secs};
+use crate::support::{between_polls, completes, eventually, ms, secs};
 use quorumlock::config::Credentials;
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Fault, FaultRule, ScriptedMaster, Server};
@@ -128,7 +128,12 @@ async fn a_standby_outlives_three_late_rotations_but_not_a_revocation() {
         set_password(&server, next);
         let is_refused = |error: quorumlock::Error| error.to_string().contains("WRONGPASS");
         let attempt = || redlock.lock("a").wait(ms(200)).acquire();
-        completes(async { while !attempt().await.is_err_and(is_refused) {} }).await;
+        completes(async {
+            while !attempt().await.is_err_and(is_refused) {
+                between_polls().await;
+            }
+        })
+        .await;
 
         *vault.lock().unwrap() = next;
         hold(&redlock).await.release().await.unwrap();

@@ -4,7 +4,7 @@ use super::replication::assert_locks;
 use super::{KEY, PREFIX, SHORT_MAX_TTL, acquire, admit, admitted, builder, command};
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::restarts::{is_quarantined, until};
-use crate::support::{block_on, completes, eventually, secs};
+use crate::support::{between_polls, block_on, completes, eventually, secs};
 use crate::waiting::await_waiters_behind;
 use quorumlock::{Fence, Period, Redlock, Released};
 use quorumlock_masters::{Cluster, Flavour, Reply, Server, Wire};
@@ -63,7 +63,9 @@ async fn readers_and_permits(one: &Redlock, other: &Redlock) {
         .waiting_writers()
         .unwrap()
         == 0
-    {}
+    {
+        between_polls().await;
+    }
     drop(readers);
     drop(writer.await.unwrap().unwrap());
 
@@ -100,7 +102,9 @@ async fn fair_queue(one: &Redlock, cluster: &Cluster) {
             .lock("queued")
             .fenced();
         waiters.spawn(async move { (lock.acquire().await.unwrap().fence(), place) });
-        while one.status("queued").await.unwrap().waiters().unwrap() < place {}
+        while one.status("queued").await.unwrap().waiters().unwrap() < place {
+            between_polls().await;
+        }
         await_waiters_behind(cluster, "queued", place - 1).await;
     }
     drop(guard);

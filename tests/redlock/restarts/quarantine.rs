@@ -2,6 +2,7 @@
 
 use super::{SHORT_MAX_TTL, faults, hold, is_quarantined, ms, secs, settings, until};
 use crate::fixture::{GENEROUS, connect_with};
+use crate::support::between_polls;
 use quorumlock::{FaultKind, Membership, Released, Restarts};
 use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
 
@@ -86,11 +87,13 @@ async fn r25_a_master_that_is_kept_out_serves_the_locks_that_are_held() {
     let watch = Stopwatch::start();
     while redlock.status("a").await.unwrap().answered() < 3 {
         assert!(watch.elapsed() < GENEROUS, "it does not join again");
+        between_polls().await;
     }
     // Extend until the key has been recreated there.
     while fleet.holders("a") != [0, 1, 2] {
         assert!(watch.elapsed() < GENEROUS, "the key is not recreated");
         guard.extend(secs(40)).await.unwrap();
+        between_polls().await;
     }
     fleet[1].pause();
     guard.extend(secs(50)).await.unwrap();

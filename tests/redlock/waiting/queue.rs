@@ -3,8 +3,8 @@
 
 use super::{block_on, calls, eventually, ms, without_polling};
 use crate::fixture::{SOON, assert_emptied, connect_with, paused, takes};
-use crate::support::completes;
 use crate::support::connect_all;
+use crate::support::{between_polls, completes};
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::sync::{Arc, Mutex};
@@ -86,6 +86,7 @@ fn a_try_behind_others_asks_no_master_and_says_how_many() {
         let watch = Stopwatch::start();
         while !reported(&redlock).await {
             assert!(watch.elapsed() < SOON);
+            between_polls().await;
         }
         tokio::time::sleep(ms(500)).await;
         let before: u64 = fleet.iter().map(|server| calls(server, "set")).sum();
