@@ -33,7 +33,7 @@
 //! Effects outside the database, such as sending an email, are not covered.
 
 use super::fault::describe;
-use super::primary::on_primary;
+use super::session::primary::on_primary;
 use crate::guarded::Proof;
 use crate::master::Text;
 use crate::quorum::{Fence, Stale};

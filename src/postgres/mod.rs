@@ -63,41 +63,28 @@
 // - A *turn* is the head of one of the handle's own queues for a lock (`queue.rs`). Only the request
 //   that has the turn asks the server, and those behind it may share its answer.
 
-mod acquire;
 pub mod barriers;
-mod callers;
-mod cleanups;
-mod commit;
 mod fault;
-mod fence;
 pub(crate) mod front_ends;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
-mod guard;
 mod handle;
 mod key;
 mod libpq;
 mod limit;
 pub(crate) mod listing;
-mod logins;
-mod own_thread;
+mod lock;
 mod periods;
-mod places;
 mod pool;
-mod primary;
-mod quarantine;
-mod queue;
-mod registry;
 mod request;
 mod session;
-mod state;
 mod transaction;
 
-pub(crate) use acquire::unsupported;
-pub use guard::{Guard, Held};
 pub use handle::{Builder, Locks};
 pub use key::Key;
+#[cfg(any(test, fuzzing))]
+pub(crate) use libpq::fuzz;
 pub use libpq::transport::Socket;
+pub(crate) use lock::acquire::unsupported;
+pub use lock::guard::{Guard, Held};
 pub use request::Lock;
 pub use session::Holder;
 pub use transaction::{TransactionLock, within};

@@ -1,9 +1,9 @@
 //! The public builder of a lock request.
 
-use super::acquire::Request;
-use super::callers::Caller;
-use super::guard::{Guard, Held};
 use super::key::Key;
+use super::limit::callers::Caller;
+use super::lock::acquire::Request;
+use super::lock::guard::{Guard, Held};
 use super::periods::Lookups;
 use super::pool::Pool;
 use crate::engine::OnRefusal;

@@ -5,7 +5,7 @@
 
 use super::fault::from_postgres;
 use super::key::Key;
-use super::primary::on_primary;
+use super::session::primary::on_primary;
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use std::sync::Arc;

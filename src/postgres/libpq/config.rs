@@ -8,7 +8,7 @@
 //! 3. A security requirement is met or refused, never ignored.
 
 use super::conninfo::{self, KEYS, Params};
-use super::optional_tls::Preference;
+use super::tls::optional::Preference;
 use crate::config::fingerprint::PARAMETER as FINGERPRINT;
 use crate::config::group::check_host_count;
 use crate::config::{Fingerprint, read_file};
@@ -375,7 +375,7 @@ fn variable(key: &str) -> Option<&'static str> {
 
 /// Looks up `[host, port, database, user]` in a password file. Like libpq, ignores a file that
 /// other users can access.
-pub(super) fn password_from_file(path: &Path, wanted: &[String; 4]) -> Option<String> {
+pub(in crate::postgres) fn password_from_file(path: &Path, wanted: &[String; 4]) -> Option<String> {
     #[cfg(unix)]
     if std::os::unix::fs::MetadataExt::mode(&path.metadata().ok()?) & 0o077 != 0 {
         return None;

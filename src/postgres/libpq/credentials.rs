@@ -57,7 +57,7 @@ impl Rotation {
     }
 
     /// Connects with the current credentials.
-    pub(super) async fn connect<T, F: Future<Output = Result<T, Fault>>>(
+    pub(in crate::postgres) async fn connect<T, F: Future<Output = Result<T, Fault>>>(
         &self,
         timeout: Duration,
         connect_as: impl Fn(Credentials) -> F,

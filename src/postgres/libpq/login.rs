@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::{Client, Config, NoTls};
 
-pub(super) struct Login<'a> {
-    pub(super) target: Target,
-    pub(super) config: Config,
-    pub(super) worker: &'a Worker,
+pub(in crate::postgres) struct Login<'a> {
+    pub(in crate::postgres) target: Target,
+    pub(in crate::postgres) config: Config,
+    pub(in crate::postgres) worker: &'a Worker,
     /// The limit for each socket, from opening it to the end of its handshake.
-    pub(super) timeout: Duration,
+    pub(in crate::postgres) timeout: Duration,
 }
 
 /// A connection on which the login has not begun.
-pub(super) struct Opened<S = Socket> {
+pub(in crate::postgres) struct Opened<S = Socket> {
     pub(super) stream: S,
     pub(super) duplicate: socket2::Socket,
     pub(super) time_left: Duration,
@@ -35,7 +35,7 @@ pub(crate) struct LoggedIn {
 }
 
 impl Login<'_> {
-    pub(super) async fn open(&self) -> Result<Opened, Fault> {
+    pub(in crate::postgres) async fn open(&self) -> Result<Opened, Fault> {
         let began = clock::now();
         let socket = with_timeout(self.timeout, self.target.open(&self.config)).await?;
         Ok(Opened {
@@ -46,7 +46,7 @@ impl Login<'_> {
     }
 
     /// Logs in, and leaves the negotiation of TLS to the driver.
-    pub(super) async fn start(
+    pub(in crate::postgres) async fn start(
         &self,
         opened: Opened,
         tls: Arc<dyn Handshake>,

@@ -4,7 +4,7 @@
 //! The descriptor is needed for [`Guard::socket`](crate::postgres::Guard::socket), and the local address for
 //! detecting proxies.
 
-use super::close_notify::CloseNotify;
+use super::tls::close_notify::CloseNotify;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, from_postgres};
 use crate::sys::blocking::resolve;
@@ -104,7 +104,7 @@ impl Target {
         (0..).map_while(target).collect()
     }
 
-    pub(super) fn is_tcp(&self) -> bool {
+    pub(in crate::postgres) fn is_tcp(&self) -> bool {
         matches!(self.host, Host::Tcp(_))
     }
 
@@ -145,7 +145,7 @@ fn set_options(stream: &TcpStream, config: &Config) -> io::Result<()> {
 }
 
 /// Starts the candidates in order, each after the previous one failed or had its head start.
-pub(super) async fn first_success<T>(
+pub(in crate::postgres) async fn first_success<T>(
     candidates: Vec<impl Future<Output = Result<T, Fault>>>,
 ) -> Result<T, Fault> {
     let (mut waiting, mut running) = (candidates.into_iter(), FuturesUnordered::new());

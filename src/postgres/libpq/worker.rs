@@ -31,7 +31,7 @@ struct Queue {
 
 impl Worker {
     /// Runs `handshake`. Only its waits for the server count against `time_left`.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(in crate::postgres) async fn run<T: Send + 'static>(
         &self,
         mut time_left: Duration,
         handshake: impl Future<Output = Result<T, Fault>> + Send + 'static,

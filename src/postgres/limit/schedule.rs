@@ -17,7 +17,7 @@
 //! 2. A loan never changes the order in which the other slots are given out.
 //! 3. No request starves: the oldest gets at least one of [`OLDEST_EVERY`] slots that come free.
 
-use crate::postgres::callers::Nesting;
+use super::callers::Nesting;
 use std::collections::BTreeMap;
 use std::iter::successors;
 use std::ops::Bound;

@@ -4,7 +4,7 @@ use super::table::{self, Survey};
 use crate::master::Fault;
 use crate::postgres::key::LockId;
 use crate::postgres::pool::Pool;
-use crate::postgres::queue::WaitQueues;
+use crate::postgres::pool::queue::WaitQueues;
 use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
 use crate::quorum::Moment;
 use crate::sys::clock;

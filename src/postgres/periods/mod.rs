@@ -9,7 +9,7 @@ mod table;
 
 pub(super) use lookup::Lookups;
 
-use super::guard::{Guard, Held};
+use super::lock::guard::{Guard, Held};
 use super::request::Lock;
 use crate::error::Error;
 use crate::error::names::Resources;

@@ -5,9 +5,9 @@
 
 use crate::lock::recorded_start;
 use crate::master::{Fault, FaultKind};
-use crate::postgres::commit::RESULT;
 use crate::postgres::fault::{bad_setting, from_limited_statement, from_postgres};
 use crate::postgres::key::{LABEL_PREFIX, LockId};
+use crate::postgres::lock::commit::RESULT;
 use crate::postgres::session::Session;
 use crate::quorum::{PeriodStart, ServerTime};
 use std::time::{Duration, SystemTime};

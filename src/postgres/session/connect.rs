@@ -1,18 +1,18 @@
 //! Opens sessions, and refuses servers on which a session lock would be unsafe.
 
-use super::config::password_from_file;
-use super::credentials::Rotation;
-use super::login::Login;
-use super::optional_tls::OptionalTls;
 use super::pooler::{self, Verdict};
+use super::quarantine::{History, Quarantine, WalWriter};
 use super::recovery::RecoveryQuery;
-use super::transport::{Handshake, Target, first_success};
-use super::worker::Worker;
+use super::{Path, RESPONSE_TIMEOUT, Session};
 use crate::config::Credentials;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{bad_setting, describe, from_io, from_postgres, pooled, with_timeout};
-use crate::postgres::quarantine::{History, Quarantine, WalWriter};
-use crate::postgres::session::{Path, RESPONSE_TIMEOUT, Session};
+use crate::postgres::libpq::config::password_from_file;
+use crate::postgres::libpq::credentials::Rotation;
+use crate::postgres::libpq::login::Login;
+use crate::postgres::libpq::tls::optional::OptionalTls;
+use crate::postgres::libpq::transport::{Handshake, Target, first_success};
+use crate::postgres::libpq::worker::Worker;
 use crate::quorum::Moment;
 use crate::sys::{blocking, clock};
 use std::net::{IpAddr, SocketAddr};

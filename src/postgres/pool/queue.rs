@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Mutex as FairMutex, OwnedMutexGuard};
 
-pub(super) struct WaitQueues<K, V = ()>(Mutex<BTreeMap<K, Queue<V>>>);
+pub(in crate::postgres) struct WaitQueues<K, V = ()>(Mutex<BTreeMap<K, Queue<V>>>);
 
 struct Queue<V> {
     turn: Arc<FairMutex<()>>,
@@ -16,7 +16,7 @@ struct Queue<V> {
 }
 
 /// A position in a queue. Dropping the last one removes the queue.
-pub(super) struct QueueEntry<'a, K: Ord, V> {
+pub(in crate::postgres) struct QueueEntry<'a, K: Ord, V> {
     queues: &'a WaitQueues<K, V>,
     id: K,
     turn: Arc<FairMutex<()>>,
@@ -31,7 +31,7 @@ impl<K, V> Default for WaitQueues<K, V> {
 
 impl<K: Ord + Copy, V: Clone> WaitQueues<K, V> {
     /// Returns an entry that takes its position when it [advances](QueueEntry::advance).
-    pub(super) fn join(&self, id: K) -> QueueEntry<'_, K, V> {
+    pub(in crate::postgres) fn join(&self, id: K) -> QueueEntry<'_, K, V> {
         let mut queues = lock(&self.0);
         let queue = queues.entry(id).or_insert_with(|| Queue {
             turn: Arc::default(),
@@ -48,7 +48,7 @@ impl<K: Ord + Copy, V: Clone> WaitQueues<K, V> {
     }
 
     /// Waits to become the head of the queue. Dropping the future leaves the queue.
-    pub(super) async fn enter(&self, id: K) -> QueueEntry<'_, K, V> {
+    pub(in crate::postgres) async fn enter(&self, id: K) -> QueueEntry<'_, K, V> {
         let mut entry = self.join(id);
         entry.advance().await;
         entry
@@ -57,16 +57,16 @@ impl<K: Ord + Copy, V: Clone> WaitQueues<K, V> {
 
 impl<K: Ord, V: Clone> QueueEntry<'_, K, V> {
     /// Waits to become the head.
-    pub(super) async fn advance(&mut self) {
+    pub(in crate::postgres) async fn advance(&mut self) {
         self.head = Some(Arc::clone(&self.turn).lock_owned().await);
     }
 
     /// What a head has last published.
-    pub(super) fn inherited(&self) -> Option<V> {
+    pub(in crate::postgres) fn inherited(&self) -> Option<V> {
         lock(&self.queues.0).get(&self.id)?.value.clone()
     }
 
-    pub(super) fn publish(&self, value: V) {
+    pub(in crate::postgres) fn publish(&self, value: V) {
         if let Some(queue) = lock(&self.queues.0).get_mut(&self.id) {
             queue.value = Some(value);
         }
@@ -85,8 +85,8 @@ impl<K: Ord, V> Drop for QueueEntry<'_, K, V> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::key::LockId;
     use super::*;
+    use crate::postgres::key::LockId;
     use futures_util::FutureExt;
 
     #[test]

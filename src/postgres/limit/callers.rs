@@ -17,7 +17,7 @@ use std::task::{Poll, Waker};
 
 /// The task or thread that requests a lock.
 #[derive(Clone, Debug)]
-pub(super) enum Caller {
+pub(in crate::postgres) enum Caller {
     /// Unlike a task's ID, a waker also tells apart the futures of a `FuturesUnordered`, and
     /// exists under any executor. While it is kept, no other task gets its address.
     Polled(Waker),
@@ -26,7 +26,7 @@ pub(super) enum Caller {
 }
 
 impl Caller {
-    pub(super) fn current() -> impl Future<Output = Self> {
+    pub(in crate::postgres) fn current() -> impl Future<Output = Self> {
         poll_fn(|context| Poll::Ready(Self::Polled(context.waker().clone())))
     }
 
@@ -40,14 +40,14 @@ impl Caller {
 
 /// How a request is nested. By default it is not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Nesting {
+pub(in crate::postgres) struct Nesting {
     /// How many locks its caller is known to hold.
-    pub(super) depth: usize,
+    pub(in crate::postgres) depth: usize,
     /// Whether it may pass the queue for connections, as the first request under each lock does.
-    pub(super) goes_first: bool,
+    pub(in crate::postgres) goes_first: bool,
 }
 
-pub(super) struct Callers {
+pub(in crate::postgres) struct Callers {
     state: Mutex<State>,
     process: u32,
 }
@@ -62,21 +62,21 @@ struct State {
 }
 
 /// A request in progress.
-pub(super) struct Pending<'a> {
+pub(in crate::postgres) struct Pending<'a> {
     callers: &'a Callers,
-    pub(super) caller: Caller,
-    pub(super) nesting: Nesting,
+    pub(in crate::postgres) caller: Caller,
+    pub(in crate::postgres) nesting: Nesting,
 }
 
 impl Callers {
-    pub(super) fn new() -> Self {
+    pub(in crate::postgres) fn new() -> Self {
         Self {
             state: Mutex::default(),
             process: process::id(),
         }
     }
 
-    pub(super) fn begin_request(&self, caller: Caller) -> Pending<'_> {
+    pub(in crate::postgres) fn begin_request(&self, caller: Caller) -> Pending<'_> {
         let id = caller.id();
         let mut state = lock(&self.state);
         let requests = state.requests.entry(id).or_default();
@@ -99,12 +99,12 @@ impl Callers {
         }
     }
 
-    pub(super) fn add_lock(&self, caller: &Caller, number: u64) {
+    pub(in crate::postgres) fn add_lock(&self, caller: &Caller, number: u64) {
         lock(&self.state).held.insert((caller.id(), number), true);
     }
 
     /// Idempotent.
-    pub(super) fn remove_lock(&self, caller: &Caller, number: u64) {
+    pub(in crate::postgres) fn remove_lock(&self, caller: &Caller, number: u64) {
         lock(&self.state).held.remove(&(caller.id(), number));
     }
 }

@@ -1,8 +1,8 @@
 //! Issues fencing tokens: the ids of committed transactions.
 
 use super::commit::{RESULT, commit};
-use super::session::Session;
 use crate::master::{Fault, FaultKind};
+use crate::postgres::session::Session;
 use crate::quorum::Fence;
 use std::time::Duration;
 

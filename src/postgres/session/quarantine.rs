@@ -89,7 +89,7 @@ type Cause = (Date, Option<Date>, Duration);
 /// The latest quarantine and its end. It is remembered so that neither a clock that is set back, nor
 /// one that reaches the date of a commit hours later, can postpone that end.
 #[derive(Default)]
-pub(super) struct Quarantine(Mutex<Option<(Cause, Moment)>>);
+pub(in crate::postgres) struct Quarantine(Mutex<Option<(Cause, Moment)>>);
 
 impl Quarantine {
     /// Returns when the server with this `history` may grant locks.

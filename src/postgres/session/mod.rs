@@ -3,18 +3,24 @@
 //! A task on the background thread performs the I/O; the methods here only queue a request and
 //! await its response. A session holds at most one lock, and closing it releases that lock.
 
+pub(super) mod connect;
+mod pooler;
+pub(super) mod primary;
+pub(super) mod quarantine;
+pub(super) mod recovery;
+
 use super::fault::from_postgres;
 use super::key::{LABEL_PREFIX, LockId, ServerKey};
-use super::libpq::close_notify::CloseNotify;
 use super::libpq::login::LoggedIn;
+use super::libpq::tls::close_notify::CloseNotify;
 use super::libpq::transport::Target;
 use super::limit::Slot;
-use super::primary::PrimaryClient;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::Moment;
 use crate::sys::lock;
 use futures_util::future::try_join_all;
 use futures_util::{FutureExt, StreamExt};
+use primary::PrimaryClient;
 use redis::io::tcp::socket2::Socket;
 use std::net::Shutdown;
 use std::net::{IpAddr, SocketAddr};

@@ -1,14 +1,14 @@
 //! Builds the rustls connector from libpq's TLS settings.
 
 use super::close_notify::{self, CloseNotify};
-use super::config::TlsSettings;
 use super::revocation::RevocationLists;
-use super::transport::{Connection, Handshake, Pending, Socket};
 use crate::config::features::crypto_provider;
 use crate::config::read_file;
 use crate::config::verifier::{ChainCheck, certificates, client_config};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, from_postgres};
+use crate::postgres::libpq::config::TlsSettings;
+use crate::postgres::libpq::transport::{Connection, Handshake, Pending, Socket};
 use crate::sys::{blocking, limit};
 use futures_util::future::BoxFuture;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};

@@ -2,21 +2,21 @@
 //!
 //! Invariant: a lock is handed out for its watchdog at most once.
 
-use super::key::LockId;
+use crate::postgres::key::LockId;
 use crate::sys::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 /// A held lock: its key, whether it is shared, and its number within the handle.
-pub(super) type Entry = (LockId, bool, u64);
+pub(in crate::postgres) type Entry = (LockId, bool, u64);
 
 /// A held lock whose watchdog starts later. Most locks are released before they need one.
-pub(super) trait Watched: Send + Sync {
+pub(in crate::postgres) trait Watched: Send + Sync {
     fn start_watchdog(self: Arc<Self>);
 }
 
 #[derive(Default)]
-pub(super) struct Registry {
+pub(in crate::postgres) struct Registry {
     locks: Mutex<BTreeMap<Entry, Registered>>,
 }
 
@@ -28,7 +28,7 @@ struct Registered {
 }
 
 impl Registry {
-    pub(super) fn insert(&self, entry: Entry, held: Arc<dyn Watched>) {
+    pub(in crate::postgres) fn insert(&self, entry: Entry, held: Arc<dyn Watched>) {
         let registered = Registered {
             unwatched: Some(held),
             is_warned_of: false,
@@ -37,18 +37,18 @@ impl Registry {
     }
 
     /// Idempotent.
-    pub(super) fn remove(&self, entry: Entry) {
+    pub(in crate::postgres) fn remove(&self, entry: Entry) {
         lock(&self.locks).remove(&entry);
     }
 
     /// Whether a held lock conflicts with such a request.
-    pub(super) fn blocks(&self, id: LockId, shared: bool) -> bool {
+    pub(in crate::postgres) fn blocks(&self, id: LockId, shared: bool) -> bool {
         let conflicting = (id, false, 0)..=(id, !shared, u64::MAX);
         lock(&self.locks).range(conflicting).next().is_some()
     }
 
     /// Notes a warning about the oldest hold of `id`. Returns whether it is the first.
-    pub(super) fn mark_warned(&self, id: LockId) -> bool {
+    pub(in crate::postgres) fn mark_warned(&self, id: LockId) -> bool {
         let mut locks = lock(&self.locks);
         let oldest = locks
             .range_mut((id, false, 0)..=(id, true, u64::MAX))
@@ -57,7 +57,7 @@ impl Registry {
     }
 
     /// Whether a read lock on `id` is held.
-    pub(super) fn reads(&self, id: LockId) -> bool {
+    pub(in crate::postgres) fn reads(&self, id: LockId) -> bool {
         let readers = (id, true, 0)..=(id, true, u64::MAX);
         lock(&self.locks).range(readers).next().is_some()
     }

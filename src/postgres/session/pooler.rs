@@ -3,10 +3,10 @@
 //! Such a pooler is safe in session mode. In transaction mode, two clients can hold one lock. The
 //! probe can prove that mode but never rule it out, since a pooler may pick the right backends by chance.
 
+use super::{RESPONSE_TIMEOUT, Session};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{POOLER_REMEDY, from_postgres, with_timeout};
 use crate::postgres::key::LockId;
-use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
 use crate::sys::random;
 use tokio_postgres::SimpleQueryMessage;
 

@@ -8,11 +8,11 @@
 
 use super::authentication::Authentication;
 use super::close_notify;
-use super::login::{LoggedIn, Login, Opened, is_refusal, may_require_tls};
 use super::negotiation::{Failure, negotiate, request_tls};
-use super::transport::{Connection, Handshake, Socket, Target};
 use crate::master::{Fault, FaultKind, Reason};
 use crate::postgres::fault::from_postgres;
+use crate::postgres::libpq::login::{LoggedIn, Login, Opened, is_refusal, may_require_tls};
+use crate::postgres::libpq::transport::{Connection, Handshake, Socket, Target};
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use tokio_postgres::config::{SslMode, SslNegotiation};
@@ -44,7 +44,7 @@ impl OptionalTls {
         }
     }
 
-    pub(super) async fn log_in(&self, login: &Login<'_>) -> Result<LoggedIn, Fault> {
+    pub(in crate::postgres) async fn log_in(&self, login: &Login<'_>) -> Result<LoggedIn, Fault> {
         match self.preference {
             Preference::Tls => self.tls_first(login).await,
             Preference::Plaintext => self.plaintext_first(login).await,
@@ -88,7 +88,7 @@ impl OptionalTls {
     }
 
     /// Cancels the statement of a session that [`log_in`](Self::log_in) has encrypted.
-    pub(super) async fn cancel(
+    pub(in crate::postgres) async fn cancel(
         &self,
         token: CancelToken,
         mut socket: Socket,

@@ -5,13 +5,13 @@
 use super::{Acquisition, Bounds, GRACE, MAX_TTL, Yielded, late_request};
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{bad_setting, with_timeout};
-use crate::postgres::fence;
 use crate::postgres::key::LockId;
 use crate::postgres::limit::Slot;
-use crate::postgres::places::Successor;
+use crate::postgres::limit::places::Successor;
+use crate::postgres::lock::fence;
+use crate::postgres::lock::state::LockState;
 use crate::postgres::pool::Pool;
 use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
-use crate::postgres::state::LockState;
 use crate::quorum::{Drift, Fence, Hold, Lease, Moment};
 use crate::sys::{clock, lock, random};
 use crate::telemetry::HoldTrace;

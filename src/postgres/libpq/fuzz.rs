@@ -1,6 +1,6 @@
 //! Properties of the connection string parser, for property tests and for the fuzzer in `fuzz/`.
 
-use super::libpq::conninfo::{ALIASES, KEYS, parse};
+use super::conninfo::{ALIASES, KEYS, parse};
 use percent_encoding::percent_decode_str;
 
 /// Parses `text` as a connection string, and as the password in one.

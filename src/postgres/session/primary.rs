@@ -21,7 +21,7 @@ const COMMENT: &str = "/*NO LOAD BALANCE*/";
 const LOCKING_CLAUSE: &str = "WITH on_primary AS (SELECT 1 FOR SHARE)";
 
 /// Prefixes `sql` with the comment, and a `SELECT` with the locking clause too.
-pub(super) fn on_primary(sql: &str) -> String {
+pub(in crate::postgres) fn on_primary(sql: &str) -> String {
     match sql.starts_with("SELECT") {
         true => format!("{COMMENT} {LOCKING_CLAUSE} {sql}"),
         false => format!("{COMMENT} {sql}"),
@@ -29,22 +29,25 @@ pub(super) fn on_primary(sql: &str) -> String {
 }
 
 /// A [`Client`] that cannot send an unmarked statement. Each method queues its request at the first poll.
-pub(super) struct PrimaryClient(Client);
+pub(in crate::postgres) struct PrimaryClient(Client);
 
 impl PrimaryClient {
     pub(super) fn new(client: Client) -> Self {
         Self(client)
     }
 
-    pub(super) async fn batch_execute(&self, sql: &str) -> Result<(), Error> {
+    pub(in crate::postgres) async fn batch_execute(&self, sql: &str) -> Result<(), Error> {
         self.0.batch_execute(&on_primary(sql)).await
     }
 
-    pub(super) async fn simple_query(&self, sql: &str) -> Result<Vec<SimpleQueryMessage>, Error> {
+    pub(in crate::postgres) async fn simple_query(
+        &self,
+        sql: &str,
+    ) -> Result<Vec<SimpleQueryMessage>, Error> {
         self.0.simple_query(&on_primary(sql)).await
     }
 
-    pub(super) async fn query_typed(
+    pub(in crate::postgres) async fn query_typed(
         &self,
         sql: &str,
         params: &[(&(dyn ToSql + Sync), Type)],
@@ -52,7 +55,7 @@ impl PrimaryClient {
         self.0.query_typed(&on_primary(sql), params).await
     }
 
-    pub(super) async fn query_typed_one(
+    pub(in crate::postgres) async fn query_typed_one(
         &self,
         sql: &str,
         params: &[(&(dyn ToSql + Sync), Type)],
@@ -60,7 +63,7 @@ impl PrimaryClient {
         self.0.query_typed_one(&on_primary(sql), params).await
     }
 
-    pub(super) async fn prepare(&self, sql: &str) -> Result<Statement, Error> {
+    pub(in crate::postgres) async fn prepare(&self, sql: &str) -> Result<Statement, Error> {
         self.0.prepare(&on_primary(sql)).await
     }
 

@@ -3,10 +3,10 @@
 //! The request is sent here, because the driver reveals neither its answer nor its duration.
 
 use super::close_notify;
-use super::login::{Login, Opened};
-use super::transport::Socket;
 use crate::master::{Fault, FaultKind};
 use crate::postgres::fault::{from_io, from_postgres, with_timeout};
+use crate::postgres::libpq::login::{Login, Opened};
+use crate::postgres::libpq::transport::Socket;
 use crate::sys::clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};

@@ -4,13 +4,15 @@
 //! 1. Every session that is connecting or in use has a [`Slot`].
 //! 2. The queue cannot stand still for ever. The holders may all be in it, waiting for nested locks.
 
+pub(super) mod callers;
+pub(super) mod places;
 mod schedule;
 #[cfg(test)]
 mod tests;
 
-use super::callers::Nesting;
-use super::places::Places;
 use crate::sys::{lock, process};
+use callers::Nesting;
+use places::Places;
 use schedule::{Schedule, Ticket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -2,16 +2,17 @@
 //!
 //! Invariant: an idle session holds no lock. A session whose state is uncertain is closed.
 
-use super::callers::{Callers, Nesting};
-use super::cleanups::Cleanups;
+mod cleanups;
+mod logins;
+mod own_thread;
+pub(super) mod queue;
+pub(super) mod registry;
+
 use super::fault::{Consequence, consequence, with_timeout};
 use super::key::LockId;
-use super::libpq::connect::Connector;
+use super::limit::callers::{Callers, Nesting};
 use super::limit::{Limit, Slot};
-use super::logins::Logins;
-use super::own_thread::OwnThread;
-use super::queue::WaitQueues;
-use super::registry::Registry;
+use super::session::connect::Connector;
 use super::session::{Holder, Path, RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::names::Resources;
@@ -20,7 +21,12 @@ use crate::master::{Fault, FaultKind, Reason};
 use crate::quorum::Moment;
 use crate::sys::{clock, lock, process};
 use crate::telemetry::{MasterHealth, Telemetry};
+use cleanups::Cleanups;
 use futures_util::FutureExt;
+use logins::Logins;
+use own_thread::OwnThread;
+use queue::WaitQueues;
+use registry::Registry;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};

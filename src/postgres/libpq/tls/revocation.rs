@@ -3,11 +3,11 @@
 //! Once there is a list, every certificate below the root needs a current one from its issuer.
 //! Of several current ones, the newest decides.
 
-use super::config::TlsSettings;
-use super::tls::{is_ca_used_as_leaf, read};
+use super::verified::{is_ca_used_as_leaf, read};
 use crate::config::features::crypto_provider;
 use crate::config::verifier::ChainCheck;
 use crate::postgres::fault::FUTURE_LIST;
+use crate::postgres::libpq::config::TlsSettings;
 use crate::sys::clock;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;

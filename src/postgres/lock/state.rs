@@ -4,17 +4,17 @@
 //! a quorum does on Redis, and the same [`Hold`] state machine decides when to ping and when the
 //! lock is lost.
 
-use super::callers::Caller;
-use super::fault::with_timeout;
-use super::key::LockId;
-use super::pool::{Pool, TICK};
-use super::registry::{Entry, Watched};
-use super::session::{RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::error::names::Resources;
 use crate::lock::Released;
 use crate::master::{Fault, FaultKind};
+use crate::postgres::fault::with_timeout;
+use crate::postgres::key::LockId;
+use crate::postgres::limit::callers::Caller;
+use crate::postgres::pool::registry::{Entry, Watched};
+use crate::postgres::pool::{Pool, TICK};
+use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
 use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, ReleaseOutcome, Token};
 use crate::sys::{clock, lock};
 use crate::telemetry::{By, HoldTrace};
@@ -26,22 +26,22 @@ use tokio::time::{sleep, timeout};
 /// Timers stop while the host is suspended, so the clock is read at least this often.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) struct LockState {
-    pub(super) pool: Arc<Pool>,
-    pub(super) session: Arc<Session>,
-    pub(super) caller: Caller,
-    pub(super) id: LockId,
-    pub(super) shared: bool,
-    pub(super) resources: Resources,
-    pub(super) token: Token,
-    pub(super) fence: Option<Fence>,
+pub(in crate::postgres) struct LockState {
+    pub(in crate::postgres) pool: Arc<Pool>,
+    pub(in crate::postgres) session: Arc<Session>,
+    pub(in crate::postgres) caller: Caller,
+    pub(in crate::postgres) id: LockId,
+    pub(in crate::postgres) shared: bool,
+    pub(in crate::postgres) resources: Resources,
+    pub(in crate::postgres) token: Token,
+    pub(in crate::postgres) fence: Option<Fence>,
     pub(super) lease: Lease,
-    pub(super) hold: Mutex<Hold>,
+    pub(in crate::postgres) hold: Mutex<Hold>,
     /// Why the latest extension failed, if it did.
     pub(super) extension_fault: Mutex<Option<Fault>>,
-    pub(super) trace: HoldTrace,
-    pub(super) changes: Notify,
-    pub(super) released: SetOnce<Result<Released, Fault>>,
+    pub(in crate::postgres) trace: HoldTrace,
+    pub(in crate::postgres) changes: Notify,
+    pub(in crate::postgres) released: SetOnce<Result<Released, Fault>>,
 }
 
 impl Watched for LockState {
@@ -53,7 +53,7 @@ impl Watched for LockState {
 impl LockState {
     /// Registers the lock with its handle. Most locks end before they need a watchdog, so it starts at
     /// the pool's next tick, unless it has work before then.
-    pub(super) fn start(self) -> Arc<Self> {
+    pub(in crate::postgres) fn start(self) -> Arc<Self> {
         let state = Arc::new(self);
         let pool = &state.pool;
         pool.callers.add_lock(&state.caller, state.trace.number());
@@ -88,18 +88,18 @@ impl LockState {
         hold
     }
 
-    pub(super) fn remaining(&self) -> Duration {
+    pub(in crate::postgres) fn remaining(&self) -> Duration {
         if self.pool.is_forked() {
             return Duration::ZERO;
         }
         self.current().remaining(clock::now())
     }
 
-    pub(super) fn is_held(&self) -> bool {
+    pub(in crate::postgres) fn is_held(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    pub(super) fn loss(&self) -> Option<Loss> {
+    pub(in crate::postgres) fn loss(&self) -> Option<Loss> {
         if self.pool.is_forked() {
             return Some(Loss::Forked);
         }
@@ -107,7 +107,7 @@ impl LockState {
     }
 
     /// The error that failed the latest extension, or else the one that ended the session.
-    pub(super) fn last_answers(&self) -> Vec<MasterAnswer> {
+    pub(in crate::postgres) fn last_answers(&self) -> Vec<MasterAnswer> {
         let ended = match self.loss() {
             Some(Loss::Forked) => return Vec::new(),
             Some(Loss::SessionEnded) => self.session.end_cause(),
@@ -128,7 +128,7 @@ impl LockState {
         ))
     }
 
-    pub(super) async fn lost(&self) -> Loss {
+    pub(in crate::postgres) async fn lost(&self) -> Loss {
         loop {
             let changed = self.changes.notified();
             if let Some(loss) = self.loss() {
@@ -138,7 +138,7 @@ impl LockState {
         }
     }
 
-    pub(super) async fn changed(&self) {
+    pub(in crate::postgres) async fn changed(&self) {
         let changed = self.changes.notified();
         if self.is_held() {
             changed.await;

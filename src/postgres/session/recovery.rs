@@ -4,10 +4,10 @@
 //! after a refusal. Until it has had a first reply, simultaneous logins to one server share that query.
 //! Later ones do not, since one slow connection would then delay the others.
 
+use super::Session;
+use super::quarantine::{Date, Recovery};
 use crate::master::Fault;
 use crate::postgres::fault::from_postgres;
-use crate::postgres::quarantine::{Date, Recovery};
-use crate::postgres::session::Session;
 use crate::sys::lock;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::OnceCell;

@@ -2,10 +2,10 @@
 //!
 //! It protects against eavesdropping, but not against an impostor. No mode that requires TLS uses it.
 
-use super::config::TlsSettings;
-use super::tls::{finish, read, versions};
+use super::verified::{finish, read, versions};
 use crate::config::features::crypto_provider;
 use crate::config::verifier::with_identity;
+use crate::postgres::libpq::config::TlsSettings;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Dropping it releases on the handle's background thread, so it can be dropped outside a runtime.
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct Guard {
-    pub(super) state: Arc<LockState>,
+    pub(in crate::postgres) state: Arc<LockState>,
 }
 
 /// A view of a held lock, for the work that runs under it.
@@ -25,7 +25,7 @@ pub struct Guard {
 /// Cheap to clone, `Send`, `Sync` and `'static`. Dropping it does not release.
 #[derive(Clone)]
 pub struct Held {
-    pub(super) state: Arc<LockState>,
+    pub(in crate::postgres) state: Arc<LockState>,
 }
 
 impl Guard {
@@ -43,7 +43,7 @@ impl Guard {
         self.state.token.as_str()
     }
 
-    /// The [requested TTL](super::Lock::ttl), capped at the server's `quorumlock.longest_ttl`.
+    /// The [requested TTL](crate::postgres::Lock::ttl), capped at the server's `quorumlock.longest_ttl`.
     pub fn ttl(&self) -> Duration {
         self.state.lease.ttl()
     }
@@ -83,7 +83,7 @@ impl Guard {
         !self.state.session.outlasts_ttl()
     }
 
-    /// The fencing token of a [fenced](super::Lock::fenced) lock.
+    /// The fencing token of a [fenced](crate::postgres::Lock::fenced) lock.
     pub fn fence(&self) -> Option<Fence> {
         self.state.fence
     }
@@ -99,7 +99,7 @@ impl Guard {
         Held { state }
     }
 
-    /// As [`Locks::take_notices`](super::Locks::take_notices).
+    /// As [`Locks::take_notices`](crate::postgres::Locks::take_notices).
     #[doc(hidden)]
     pub fn take_notices(&self) -> Vec<String> {
         self.state.pool.take_notices()

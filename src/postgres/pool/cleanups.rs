@@ -1,6 +1,6 @@
 //! The releases and rollbacks in flight, for which closing and new requests for their locks wait.
 
-use super::key::LockId;
+use crate::postgres::key::LockId;
 use crate::sys::lock;
 use std::sync::Mutex;
 use tokio::sync::Notify;

@@ -4,20 +4,20 @@
 //! 1. A commit counts only if every synchronous standby that the server requires has it.
 //! 2. All statements are queued at the first poll, and none leaves a transaction open.
 
-use super::fault::from_limited_statement;
-use super::session::Session;
 use crate::master::{Fault, FaultKind};
+use crate::postgres::fault::from_limited_statement;
+use crate::postgres::session::Session;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The setting in which a transaction leaves its result, since a `DO` block returns no rows.
-pub(super) const RESULT: &str = "quorumlock.result";
+pub(in crate::postgres) const RESULT: &str = "quorumlock.result";
 
 /// Runs `sql` and commits, in one round trip, and returns the [`RESULT`]. The last statement of
 /// `sql` must be a query. `subject` names the change in the error about a standby.
 ///
 /// The server gives up after `limit`. Without PL/pgSQL, that does not cover its wait for a standby.
-pub(super) async fn commit(
+pub(in crate::postgres) async fn commit(
     session: &Session,
     sql: &str,
     subject: &str,

@@ -18,7 +18,7 @@
 //!
 //! Invariant: a handle has one [`Waiter`] for a lock, the head of its local queue.
 
-use super::key::LockId;
+use crate::postgres::key::LockId;
 use crate::quorum::Moment;
 use crate::sys::lock;
 use std::collections::{BTreeMap, VecDeque};
@@ -38,11 +38,11 @@ const ABOUT_TO_END: Duration = Duration::from_secs(1);
 /// Bounds the memory of waits that are never retried. A forgotten one counts as new.
 const MAX_TIMED_OUT: usize = 1_024;
 
-pub(super) type Place = OwnedSemaphorePermit;
+pub(in crate::postgres) type Place = OwnedSemaphorePermit;
 /// Takes over a place. If this is dropped, its waiter asks again.
-pub(super) type Successor = oneshot::Sender<Place>;
+pub(in crate::postgres) type Successor = oneshot::Sender<Place>;
 
-pub(super) struct Places {
+pub(in crate::postgres) struct Places {
     free: Arc<Semaphore>,
     state: Mutex<State>,
 }
@@ -173,13 +173,13 @@ impl Places {
     }
 
     /// Whether the waiter for `id` should [observe](Self::observe) its lock: only if no place is free.
-    pub(super) fn is_look_due(&self, id: LockId, now: Moment) -> bool {
+    pub(in crate::postgres) fn is_look_due(&self, id: LockId, now: Moment) -> bool {
         let is_due = |wait: &Wait| now >= wait.next_look;
         self.free.available_permits() == 0 && lock(&self.state).waits.get(&id).is_some_and(is_due)
     }
 
     /// Starts the wait for a lock, by a request that may wait for `limit` in all.
-    pub(super) fn join(&self, id: LockId, limit: Duration, now: Moment) -> Waiter<'_> {
+    pub(in crate::postgres) fn join(&self, id: LockId, limit: Duration, now: Moment) -> Waiter<'_> {
         let mut state = lock(&self.state);
         let is_retry = state.timed_out.contains(&id);
         state.timed_out.retain(|other| *other != id);
@@ -200,19 +200,19 @@ impl Places {
     }
 
     /// Takes in the sorted process IDs of a lock's holders.
-    pub(super) fn observe(&self, id: LockId, holders: Vec<i32>, now: Moment) {
+    pub(in crate::postgres) fn observe(&self, id: LockId, holders: Vec<i32>, now: Moment) {
         if let Some(wait) = lock(&self.state).waits.get_mut(&id) {
             wait.observe(holders, now);
         }
     }
 
     /// Whether another waiter may displace the one for `id`, by what has been observed so far.
-    pub(super) fn is_challenged(&self, id: LockId, now: Moment) -> bool {
+    pub(in crate::postgres) fn is_challenged(&self, id: LockId, now: Moment) -> bool {
         lock(&self.state).challenger(id, now).is_some()
     }
 
     /// Picks the waiter that displaces the one for `id`.
-    pub(super) fn successor(&self, id: LockId, now: Moment) -> Option<Successor> {
+    pub(in crate::postgres) fn successor(&self, id: LockId, now: Moment) -> Option<Successor> {
         let mut state = lock(&self.state);
         let challenger = state.challenger(id, now)?;
 
@@ -223,14 +223,14 @@ impl Places {
 }
 
 /// A request that waits for a lock, with or without a place.
-pub(super) struct Waiter<'a> {
+pub(in crate::postgres) struct Waiter<'a> {
     places: &'a Places,
     id: LockId,
 }
 
 impl Waiter<'_> {
     /// Gets a place. Dropping the future leaves the queue.
-    pub(super) async fn take_place(&self) -> Place {
+    pub(in crate::postgres) async fn take_place(&self) -> Place {
         let inherited = async {
             loop {
                 let (successor, place) = oneshot::channel();
@@ -250,7 +250,7 @@ impl Waiter<'_> {
     }
 
     /// Notes that [`take_place`](Self::take_place) has completed.
-    pub(super) fn handle_placed(&self, now: Moment) {
+    pub(in crate::postgres) fn handle_placed(&self, now: Moment) {
         let mut state = lock(&self.places.state);
         state.last_taken = Some(now);
         if let Some(wait) = state.waits.get_mut(&self.id) {
@@ -259,7 +259,7 @@ impl Waiter<'_> {
     }
 
     /// Notes that the wait has run out, so that the next one for its lock is a retry.
-    pub(super) fn handle_timed_out(&self) {
+    pub(in crate::postgres) fn handle_timed_out(&self) {
         let timed_out = &mut lock(&self.places.state).timed_out;
         timed_out.push_front(self.id);
         timed_out.truncate(MAX_TIMED_OUT);

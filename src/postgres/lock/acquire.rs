@@ -2,18 +2,18 @@
 
 mod attempt;
 
-use super::callers::{Caller, Pending};
-use super::fault::with_timeout;
 use super::guard::Guard;
-use super::key::{Key, LABEL_PREFIX, LockId, ServerKey};
-use super::places::{Place, Successor};
-use super::pool::{FirstTry, Pool};
-use super::session::RESPONSE_TIMEOUT;
 use crate::answer::Answer;
 use crate::engine::OnRefusal;
 use crate::error::names::Resources;
 use crate::error::{Blocker, Error};
 use crate::master::{Fault, FaultKind, Reason};
+use crate::postgres::fault::with_timeout;
+use crate::postgres::key::{Key, LABEL_PREFIX, LockId, ServerKey};
+use crate::postgres::limit::callers::{Caller, Pending};
+use crate::postgres::limit::places::{Place, Successor};
+use crate::postgres::pool::{FirstTry, Pool};
+use crate::postgres::session::RESPONSE_TIMEOUT;
 use crate::quorum::{AcquireOutcome, BadInput, Drift, Lease, Moment, Retry};
 use crate::sys::{clock, lock, random};
 use crate::telemetry::{AcquireTrace, Purpose, Votes, long_wait};
@@ -60,27 +60,27 @@ impl Bounds {
     }
 }
 
-/// The options of a [`Lock`](super::Lock).
+/// The options of a [`Lock`](crate::postgres::Lock).
 #[derive(Clone, Debug)]
-pub(super) struct Request {
-    pub(super) pool: Arc<Pool>,
-    pub(super) key: Key,
-    pub(super) shared: bool,
+pub(in crate::postgres) struct Request {
+    pub(in crate::postgres) pool: Arc<Pool>,
+    pub(in crate::postgres) key: Key,
+    pub(in crate::postgres) shared: bool,
     /// An option that was set through [`any`](crate::any), and is refused.
-    pub(super) unsupported: Option<&'static str>,
-    pub(super) fenced: bool,
-    pub(super) ttl: Duration,
+    pub(in crate::postgres) unsupported: Option<&'static str>,
+    pub(in crate::postgres) fenced: bool,
+    pub(in crate::postgres) ttl: Duration,
     /// Zero tries once; `Duration::MAX` waits indefinitely.
-    pub(super) wait: Duration,
-    pub(super) min_validity: Duration,
-    pub(super) max_hold: Option<Duration>,
-    pub(super) on_refusal: Option<OnRefusal>,
+    pub(in crate::postgres) wait: Duration,
+    pub(in crate::postgres) min_validity: Duration,
+    pub(in crate::postgres) max_hold: Option<Duration>,
+    pub(in crate::postgres) on_refusal: Option<OnRefusal>,
     /// By default, the task that polls the request.
-    pub(super) caller: Option<Caller>,
+    pub(in crate::postgres) caller: Option<Caller>,
 }
 
 impl Request {
-    pub(super) async fn acquire(self) -> Result<Guard, Error> {
+    pub(in crate::postgres) async fn acquire(self) -> Result<Guard, Error> {
         let resource = self.key.resources();
         let mut trace = AcquireTrace::begin(
             &self.pool.telemetry,
