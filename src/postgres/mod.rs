@@ -40,27 +40,27 @@
 //! every such pooler is detected. [`barriers`] makes a repeated or stale write harmless, with either
 //! kind of lock.
 
-// The files form five groups:
-// - The API: `handle`, `request`, `guard`, `key`, `transaction` and `barriers`, with `front_ends` and
+// The layers, from the top. A file imports only its own layer and lower ones.
+// - The API: `handle`, `request`, `periods`, `transaction` and `barriers`, with `front_ends` and
 //   `listing` for the command and the Python package.
-// - One lock: `acquire` takes it, `state` keeps and releases it, and `registry` and `cleanups` track
-//   both. `quarantine` delays it, and `fence` and `periods` write through `commit`.
-// - Sharing the connections: `pool`, `limit`, `places`, `queue`, `callers` and `logins`.
-// - One connection: `session` has the statements, `primary` marks them and `fault` classifies their
-//   errors. `own_thread` runs the I/O.
-// - Logging in: `libpq` has the settings, transports and TLS, and `fuzz` tests its parser.
+// - `lock`: one lock, from its acquisition to the release by its guard.
+// - `pool`: what a handle's requests share: sessions, queues, held locks and the thread for the I/O.
+// - `session`: one connection, its statements, and the checks of the server that precede them.
+// - `limit`: how many sessions a handle may use, and who is next. `libpq`: settings, logins and TLS.
+// - `key` maps names to numbers, and `fault` classifies errors.
 //
-// A request goes from `request` to `acquire`, and takes its turn in a `queue`. `acquire/attempt` gets
-// a slot from `limit` and a session from `pool`, which logs in through `libpq` if none is idle. It
-// checks the quarantine, and tries the lock. A refused waiter goes on to wait on the server if `places`
-// lets it. A grant becomes a `state` behind a `guard`, whose release returns the session to the pool.
+// A request goes from `request` to `lock/acquire`, and takes its turn in a `pool/queue`. Each attempt
+// gets a slot from `limit` and a session from `pool`, which has `session/connect` log in through `libpq`
+// if none is idle. It checks the quarantine, and tries the lock. A refused waiter goes on to wait on the
+// server if `limit/places` lets it. A grant becomes a `lock/state` behind a `lock/guard`, whose release
+// returns the session to the pool.
 //
 // Three terms of this module name different things:
-// - A *slot* is the right to one session under the handle's connection limit (`limit.rs`). It is
+// - A *slot* is the right to one session under the handle's connection limit (`limit`). It is
 //   unrelated to the slot of a semaphore on Redis.
-// - A *place* is the right to wait for a lock on the server (`places.rs`). A handle has half as many
+// - A *place* is the right to wait for a lock on the server (`limit/places`). A handle has half as many
 //   places as slots. A waiter with a place needs a slot too, and one without a place polls.
-// - A *turn* is the head of one of the handle's own queues for a lock (`queue.rs`). Only the request
+// - A *turn* is the head of one of the handle's own queues for a lock (`pool/queue`). Only the request
 //   that has the turn asks the server, and those behind it may share its answer.
 
 pub mod barriers;

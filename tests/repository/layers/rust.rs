@@ -57,6 +57,22 @@ fn the_engines_folders_import_only_lower_layers() {
 }
 
 #[test]
+fn the_postgres_folders_import_only_lower_layers() {
+    check(
+        &[
+            &["fault", "key"],
+            &["libpq", "limit"],
+            &["session"],
+            &["pool"],
+            &["lock"],
+            &["barriers front_ends handle listing periods request transaction"],
+            &["mod"],
+        ],
+        &importers("src/postgres", "mod"),
+    );
+}
+
+#[test]
 fn the_commands_folders_import_only_lower_layers() {
     check(
         &[
