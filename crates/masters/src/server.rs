@@ -99,10 +99,12 @@ impl Server {
     }
 
     /// The port for replicas and Sentinels, which use TLS if it is enabled.
+    #[cfg(feature = "testing")]
     pub(crate) fn peer_port(&self) -> u16 {
         self.config.tls_port.unwrap_or(self.config.port)
     }
 
+    #[cfg(feature = "testing")]
     pub(crate) fn password(&self) -> Option<&str> {
         self.config.password.as_deref()
     }
