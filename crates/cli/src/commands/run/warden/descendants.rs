@@ -148,7 +148,8 @@ impl Scan {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::ffi::OsStr;
     use std::io::{BufRead, BufReader, Read};
