@@ -1,6 +1,6 @@
 //! Runs a client in its own process, by re-executing one test of the current binary.
 //!
-//! Such a client can be paused or killed, and shares no state with others. The test defines its
+//! Such a client can be paused, and shares no state with others. The test defines its
 //! behaviour; this module only starts it, exchanges lines with it and stops it.
 
 use std::env;
@@ -122,11 +122,6 @@ impl ClientProcess {
         if let Err(error) = self.process.signal(Signal::CONT) {
             fail(&format!("resuming the client process: {error}"));
         }
-    }
-
-    /// Kills the process (SIGKILL) and waits for it. Its earlier output can still be read.
-    pub fn kill(&mut self) {
-        self.process.kill();
     }
 }
 

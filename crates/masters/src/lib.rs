@@ -8,7 +8,7 @@
 //! * [`Server`] and [`Fleet`]: server processes in temporary directories, removed on drop, with
 //!   optionally adjustable wall clocks ([`Shift`]);
 //! * [`Group`], [`SentinelGroup`] and [`Cluster`]: replicated servers that fail over on request;
-//! * [`ClientProcess`]: a client that can be paused and killed;
+//! * [`ClientProcess`]: a client that can be paused;
 //! * [`Relay`]: a TCP proxy that logs requests and can delay, hold or drop traffic;
 //! * [`ScriptedMaster`]: a real server behind a proxy that replaces chosen replies;
 //! * [`Postgres`], [`Database`], [`PgBouncer`] and [`Pgpool`]: a PostgreSQL server and its poolers;
@@ -38,7 +38,6 @@
 mod client;
 mod clock;
 mod fleet;
-mod lateness;
 pub mod local;
 mod log;
 mod monitor;
@@ -64,7 +63,6 @@ mod wire;
 pub use client::{ClientProcess, hear, say};
 pub use clock::{Stopwatch, eventually, pause};
 pub use fleet::Fleet;
-pub use lateness::lateness;
 pub use log::Request;
 pub use monitor::Monitor;
 pub use network::Network;
@@ -77,9 +75,7 @@ pub use relay::{Answer, Close, Connections, Exchange, Relay, Rule};
 pub use replicated::{Cluster, Group, Migration, SentinelGroup};
 pub use resp::{CommandParser, Reply};
 #[cfg(feature = "testing")]
-pub use scripted::{
-    ConnectFault, Fault, FaultRule, RuleId, ScriptCall, ScriptedMaster, Store, WRONG_TYPE,
-};
+pub use scripted::{ConnectFault, Fault, FaultRule, RuleId, ScriptCall, ScriptedMaster, Store};
 pub use server::Server;
 pub use start::{ServerBuilder, StartError, TlsFiles};
 pub use wallclock::Shift;

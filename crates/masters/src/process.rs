@@ -100,7 +100,7 @@ impl Process {
     }
 
     /// Whether the process is alive. A paused process counts as alive.
-    pub fn is_running(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         if self.ended {
             return false;
         }

@@ -25,7 +25,7 @@ impl Flavour {
     /// The variable is `redis-6`, `redis-8`, `valkey-9` or the path of a binary. It applies to every
     /// test that does not request a specific server.
     #[must_use]
-    pub fn usual() -> Self {
+    pub(crate) fn usual() -> Self {
         let named = env::var_os(USUAL).filter(|value| !value.is_empty());
         named.map_or(Self::Redis, |name| match name.to_str() {
             Some("redis-6") => Self::redis_6(),

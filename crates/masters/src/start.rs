@@ -86,7 +86,6 @@ pub struct ServerBuilder {
     /// Defaults to [`Flavour::usual`].
     flavour: Option<Flavour>,
     args: Vec<OsString>,
-    envs: Vec<(OsString, OsString)>,
     port: Option<u16>,
     socket: bool,
     shifted_clock: bool,
@@ -96,7 +95,7 @@ pub struct ServerBuilder {
 }
 
 impl ServerBuilder {
-    /// Selects the server binary. Defaults to [`Flavour::usual`].
+    /// Selects the server binary. Defaults to the one that `QUORUMLOCK_TEST_SERVER` names, or Redis.
     #[must_use]
     pub fn flavour(mut self, flavour: Flavour) -> Self {
         self.flavour = Some(flavour);
@@ -121,14 +120,6 @@ impl ServerBuilder {
     #[must_use]
     pub fn password(self, password: &str) -> Self {
         self.args(["--requirepass", password])
-    }
-
-    /// An environment variable of the server process.
-    #[must_use]
-    pub fn env(mut self, name: impl AsRef<OsStr>, value: impl AsRef<OsStr>) -> Self {
-        self.envs
-            .push((name.as_ref().to_owned(), value.as_ref().to_owned()));
-        self
     }
 
     /// A fixed port instead of a free one.
@@ -234,7 +225,6 @@ impl ServerBuilder {
             tls_port,
             socket,
             args,
-            envs: self.envs.clone(),
             password,
             clock,
             folder: folder.to_owned(),
@@ -273,7 +263,6 @@ pub(crate) struct LaunchConfig {
     pub(crate) tls_port: Option<u16>,
     pub(crate) socket: Option<PathBuf>,
     args: Vec<OsString>,
-    envs: Vec<(OsString, OsString)>,
     pub(crate) password: Option<String>,
     /// Retained, with its offset, across restarts.
     pub(crate) clock: Option<WallClock>,
@@ -289,9 +278,7 @@ impl LaunchConfig {
             .open(&self.log)?;
         let before = usize::try_from(log.metadata()?.len()).unwrap_or(usize::MAX);
         let mut command = Command::new(&self.program);
-        command
-            .args(&self.args)
-            .envs(self.envs.iter().map(|(name, value)| (name, value)));
+        command.args(&self.args);
         if let Some(clock) = &self.clock {
             clock.preload(&mut command);
         }

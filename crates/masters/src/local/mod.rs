@@ -42,7 +42,7 @@ pub struct LocalMaster {
     /// `redis://127.0.0.1:PORT`.
     pub url: String,
     /// The server program it runs.
-    pub program: PathBuf,
+    program: PathBuf,
     /// Whether the process that was started is still running.
     pub alive: bool,
     /// Whether it answered a PING just now.

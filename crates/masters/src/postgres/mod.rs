@@ -246,26 +246,18 @@ impl Postgres {
     /// Kills the server if it is running, and restarts it with the same port and data.
     ///
     /// # Panics
-    /// The restart fails; [`Postgres::try_restart`] returns the error instead.
+    /// The restart fails. A port in use is retried for 10 s.
     #[track_caller]
     pub fn restart(&self) {
-        self.try_restart()
-            .unwrap_or_else(|error| fail(&error.to_string()));
-    }
-
-    /// Like [`Postgres::restart`], but returns an error instead of panicking.
-    ///
-    /// # Errors
-    /// As [`PostgresBuilder::start`]; a port in use is retried for 10 s.
-    pub fn try_restart(&self) -> Result<(), StartError> {
         let mut process = lock(&self.process);
         process_tree::kill(&mut process);
         let launched = poll(STOP_TIMEOUT, || match self.config.launch() {
             Err(StartError::PortTaken(_)) => None,
             done => Some(done),
         });
-        *process = launched.unwrap_or(Err(StartError::PortTaken(self.port())))?;
-        Ok(())
+        *process = launched
+            .unwrap_or(Err(StartError::PortTaken(self.port())))
+            .unwrap_or_else(|error| fail(&error.to_string()));
     }
 }
 

@@ -25,7 +25,7 @@ use std::time::Duration;
 pub use self::fault::{ConnectFault, Fault, FaultRule};
 pub use self::scripts::ScriptCall;
 use self::state::State;
-pub use self::store::{Store, WRONG_TYPE};
+pub use self::store::Store;
 use crate::clock::poll;
 use crate::log::Request;
 use crate::ports::free_listener;
@@ -49,7 +49,7 @@ impl ScriptedMaster {
     /// Starts a master with no rules on a free port.
     ///
     /// # Panics
-    /// It cannot be started; [`ScriptedMaster::try_start`] returns the error instead.
+    /// The server behind it does not start, or no port or thread is available.
     #[must_use]
     #[track_caller]
     pub fn start() -> Self {
@@ -57,11 +57,7 @@ impl ScriptedMaster {
             .unwrap_or_else(|error| fail(&format!("starting a scripted master: {error}")))
     }
 
-    /// Like [`ScriptedMaster::start`], but returns an error instead of panicking.
-    ///
-    /// # Errors
-    /// The server behind it does not start, or no port or thread is available.
-    pub fn try_start() -> io::Result<Self> {
+    fn try_start() -> io::Result<Self> {
         let (listener, port) = free_listener().ok_or_else(|| io::Error::other("no free port"))?;
         let server = Server::builder().start().map_err(io::Error::other)?;
         let address = server.address();
@@ -200,12 +196,6 @@ impl ScriptedMaster {
                 .find(|request| like(request))
                 .cloned()
         })
-    }
-
-    /// The time since the start, comparable with [`Request::at`].
-    #[must_use]
-    pub fn elapsed(&self) -> Duration {
-        lock(&self.state).journal.elapsed()
     }
 
     /// All keys except [`MARKER`], sorted.

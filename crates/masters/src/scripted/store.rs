@@ -7,7 +7,7 @@ use crate::resp::Reply;
 use crate::wire::{CommandError, Wire};
 
 /// The error of a string command on a key of another type.
-pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
+const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// The keys of a scripted master. Every method panics if the server behind it has died.
 #[derive(Debug)]
@@ -17,8 +17,8 @@ impl Store {
     /// The string at a key, if the key exists.
     ///
     /// # Errors
-    /// [`WRONG_TYPE`] if the key holds another type.
-    pub fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, &'static str> {
+    /// The key holds another type.
+    pub(super) fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, &'static str> {
         match self.call(&[b"GET", key]) {
             Reply::Error(_) => Err(WRONG_TYPE),
             reply => Ok(reply.as_bytes().map(Vec::from)),
@@ -27,7 +27,7 @@ impl Store {
 
     /// Whether the key exists, with any type.
     #[must_use]
-    pub fn exists(&mut self, key: &[u8]) -> bool {
+    pub(super) fn exists(&mut self, key: &[u8]) -> bool {
         self.call(&[b"EXISTS", key]) == Reply::Int(1)
     }
 
@@ -76,18 +76,13 @@ impl Store {
 
     /// Every key, sorted.
     #[must_use]
-    pub fn keys(&mut self) -> Vec<Vec<u8>> {
+    pub(super) fn keys(&mut self) -> Vec<Vec<u8>> {
         let Reply::Array(keys) = self.call(&[b"KEYS", b"*"]) else {
             fail("KEYS returned no array")
         };
         let mut keys = Vec::from_iter(keys.iter().filter_map(Reply::as_bytes).map(Vec::from));
         keys.sort();
         keys
-    }
-
-    /// Removes every key.
-    pub fn clear(&mut self) {
-        self.call(&[b"FLUSHALL"]);
     }
 
     pub(super) fn call(&mut self, args: &[&[u8]]) -> Reply {
