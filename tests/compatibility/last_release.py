@@ -79,6 +79,14 @@ def read_may_fail() -> dict[str, str]:
     return listed
 
 
+def unless_left_out(name: str, content: bytes) -> bytes:
+    """Empties a file of tests that is not kept."""
+    if not TESTS.fullmatch(name) or KEPT.fullmatch(name):
+        return content
+    # A test target without a harness needs a `main`.
+    return b"//! Left out.\nfn main() {}\n" if name.endswith("/main.rs") else b""
+
+
 def combine(release: str) -> dict[str, File]:
     """Today's product with the release's manual, examples and their tests."""
     files = {}
@@ -91,8 +99,7 @@ def combine(release: str) -> dict[str, File]:
     with tarfile.open(fileobj=io.BytesIO(git("archive", release))) as archive:
         for member in archive:
             if RELEASED.fullmatch(member.name) and (stream := archive.extractfile(member)):
-                is_left_out = TESTS.fullmatch(member.name) and not KEPT.fullmatch(member.name)
-                files[member.name] = File(b"" if is_left_out else stream.read(), member.mode)
+                files[member.name] = File(unless_left_out(member.name, stream.read()), member.mode)
     return files
 
 
