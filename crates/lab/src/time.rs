@@ -1,6 +1,6 @@
 //! True time and imperfect clocks.
 //!
-//! Verdicts use true time. Participants can only read their own [`Clock`].
+//! Verdicts use true time. Participants can only read their own `Clock`.
 
 use std::fmt;
 use std::time::Duration;

@@ -128,7 +128,7 @@ pub enum FaultKind {
     /// Like `Break`, but in-flight replies are lost and in-flight requests arrive after this delay.
     ///
     /// They therefore arrive after those sent meanwhile on the next connection or, with
-    /// [`FOREVER`](super::FOREVER), never.
+    /// `FOREVER`, never.
     Strand(u8, u8, Duration),
     /// The client's next write to the resource is delayed by this time.
     DelayWrites(u8, Duration),
