@@ -28,6 +28,19 @@ pub(super) fn new(fleet: &Fleet, line: &str) -> Said {
     output(as_user(bare(), fleet, "quorumlock"), words(line))
 }
 
+/// The other tests open whatever has been recorded, so a missing folder would go unnoticed.
+#[test]
+fn every_stored_format_has_data_of_the_release_that_introduced_it() {
+    let page = include_str!("../../../../../docs/compatibility.md");
+    for format in 1..=Release::last().format {
+        let release = Release::first_with(format);
+        assert!(release.fixture("").is_dir(), "{release:?}");
+
+        let number = release.version.split('-').next().unwrap();
+        assert!(page.contains(&format!("| {format} | {number}")), "{number}");
+    }
+}
+
 /// Two readers with a waiting writer, a full semaphore with a waiter, two completed periods, and a
 /// labelled lock with a waiter.
 fn record_kinds() -> String {
