@@ -25,7 +25,7 @@ REPORTS = {
     "tests": TREE / "target/nextest/last-release/junit.xml",
     "python": TREE / "target/pytest.xml",
 }
-REASONS = ("wording", "private detail", "corrected result", "new feature")
+REASONS = ("wording", "private detail", "corrected result", "new feature", "intended break")
 # What comes from the release. The product and `check` are today's, and so is conftest.py, which
 # resets private state of the Python package.
 RELEASED = re.compile(
