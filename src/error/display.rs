@@ -249,6 +249,9 @@ fn hint(fault: &Fault) -> Option<&'static str> {
         FaultKind::NoPermission if reason == Some(Reason::ForbiddenScan) => {
             "run this as a user with +scan, such as `operator` in docker/masters/users.conf"
         }
+        FaultKind::NoPermission if reason == Some(Reason::ForbiddenRepair) => {
+            "run this as a user with ~quorumlock:*, such as `operator` in docker/masters/users.conf"
+        }
         FaultKind::NoPermission => "grant the user the permissions that locks need",
         FaultKind::OutOfMemory => {
             "raise the server's memory limit, or move other data off it; a flush or eviction would delete locks"

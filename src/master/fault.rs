@@ -205,6 +205,10 @@ pub enum Reason {
     SystemAuthorities,
     /// The ACL forbids a key or a channel, rather than a command.
     ForbiddenKey,
+    /// The ACL forbids a record without which a failover would go unnoticed.
+    ForbiddenLineage,
+    /// The ACL forbids a key that a repair needs, which may be another service's.
+    ForbiddenRepair,
     /// The ACL forbids `SCAN`, which services go without.
     ForbiddenScan,
     /// The restart marker cannot be parsed, so its maximum TTL is not the problem.
@@ -339,6 +343,16 @@ impl Fault {
         self
     }
 
+    /// If the ACL has forbidden a key, says which permission is `needed`, and why. Not every server
+    /// names the key.
+    pub(crate) fn if_key_forbidden(mut self, reason: Reason, needed: &str) -> Self {
+        if self.reason != Some(Reason::ForbiddenKey) {
+            return self;
+        }
+        self.reason = Some(reason);
+        self.explained(needed)
+    }
+
     /// Names the `limit` that the client has [reached](limit::reached), if any.
     pub(crate) fn at_client_limit(mut self, limit: Option<&str>) -> Self {
         let Some(limit) = limit else {
@@ -426,6 +440,11 @@ impl Fault {
         self.kind == FaultKind::NoPermission
             || self.kind == FaultKind::Server && self.has_code("ERR")
             || self.has_code("CROSSSLOT")
+    }
+
+    /// Whether the ACL forbids a record without which a failover would go unnoticed.
+    pub(crate) fn forbids_lineage(&self) -> bool {
+        self.reason == Some(Reason::ForbiddenLineage)
     }
 
     /// Reclassifies the fault of a fenced acquisition, where only a counter can cause a type error.

@@ -21,6 +21,8 @@ pub(crate) const REPAIR_KEY: &str = "quorumlock:repair";
 /// The witness record that a repair writes, for all jobs.
 pub(crate) const WITNESS_KEY: &str = "quorumlock:periods";
 
+/// The records that all prefixes share, beside the marker.
+pub const RECORD_KEYS: [&str; 4] = [LINEAGE_KEY, REPAIR_KEY, WITNESS_KEY, CAUSE_KEY];
 /// What a client stores on a master while it waits for its admission.
 pub const ADMISSION_KEYS: [&str; 2] = [MARKER_KEY, REPAIR_KEY];
 /// What it also stores on a group. Even a read-only handle writes the first.
@@ -46,6 +48,11 @@ pub fn counter_of(key: &[u8]) -> Vec<u8> {
 /// lock key starts with the reserved prefix.
 pub fn note_of(key: &[u8]) -> Vec<u8> {
     counter_of(&[RESERVED_PREFIX, key].concat())
+}
+
+/// The key under which one of the [`RECORD_KEYS`] is stored if it is about `prefix` alone.
+pub(crate) fn prefixed_record_of(name: &str, prefix: &[u8]) -> Vec<u8> {
+    note_of(&[prefix, name.as_bytes()].concat())
 }
 
 pub(crate) fn floor_key(index: u32) -> Vec<u8> {

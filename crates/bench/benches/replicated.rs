@@ -5,8 +5,6 @@
 //! are interleaved. `--check` exits with 1 if a limit is missed.
 //!
 //! `QUORUMLOCK_BASELINE` names this benchmark as built against another version, to compare with.
-//! For a client that lists no replication links, point this crate's dependency `quorumlock` at a
-//! checkout of 0.1.2, and raise `ulimit -n` to 20000.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]

@@ -63,11 +63,12 @@ impl Voter {
                 ),
             ),
             Verdict::Away => {
-                // A group's own fault is more specific than the text below.
-                let is_of_group = |fault: &&Fault| {
+                // These faults are more specific than the text below.
+                let is_specific = |fault: &&Fault| {
                     matches!(fault.kind(), FaultKind::Unconfirmed | FaultKind::Redirected)
+                        || fault.forbids_lineage()
                 };
-                if let Some(fault) = self.fault.as_ref().filter(is_of_group) {
+                if let Some(fault) = self.fault.as_ref().filter(is_specific) {
                     return Err(fault.clone());
                 }
 

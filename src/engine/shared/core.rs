@@ -4,6 +4,7 @@ use super::queue::WaitQueues;
 use super::{AcquireRequest, Advisory, Attempts, Membership, Message, Settings};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
+use crate::master::prefixed_record_of;
 use crate::master::{Key, Keys};
 use crate::quorum::{
     BadInput, Fence, Lease, Members, RestartPolicy, Verdict, check_key, sort_keys,
@@ -134,6 +135,21 @@ impl Core {
 
     pub(crate) fn quorum(&self) -> usize {
         self.settings.quorum_config.quorum()
+    }
+
+    /// The keys of the repair or witness record `name` on `master`. Repairs write the first. The second
+    /// is only read: a repair of this handle's prefix alone may have left it.
+    pub(crate) fn record_keys(&self, master: usize, name: &str) -> [Vec<u8>; 2] {
+        let groups = &self.settings.groups;
+        let shared = groups[master].key(name);
+        let prefixed = prefixed_record_of(name, &self.settings.prefix);
+
+        // With a Cluster in the list, a repair covers one hash tag. On any other master, the shared
+        // key would vouch for all tags.
+        match !groups[master].is_cluster() && groups.iter().any(|group| group.is_cluster()) {
+            true => [prefixed, shared],
+            false => [shared, prefixed],
+        }
     }
 
     /// Whether the only master is a replicated group.

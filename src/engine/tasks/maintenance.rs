@@ -194,6 +194,11 @@ impl Maintenance {
             if !is_stated {
                 self.check_max_ttl(old)?;
             }
+            // Clients would quarantine a promoted server whose marker comes without its lineage.
+            if let Some(refusal) = old.lineage_refusal.clone().filter(Fault::forbids_lineage) {
+                return Err(refusal);
+            }
+
             let orders = writes
                 .iter()
                 .map(|write| Order::new(*write, None, &editor.config()));

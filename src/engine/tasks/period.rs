@@ -155,7 +155,7 @@ fn without_record(engine: &TaskContext, marker: Option<Marker>, start: PeriodSta
 
 /// The keys of the witness records for all jobs, and for those of this prefix.
 pub(super) fn witness_keys(core: &Core, master: usize) -> [Vec<u8>; 2] {
-    core.settings.groups[master].record_keys(WITNESS_KEY, &core.settings.prefix)
+    core.record_keys(master, WITNESS_KEY)
 }
 
 /// Deletes the record on every master, and returns what each had stored. Each that has restarted

@@ -1,24 +1,22 @@
 //! Repairs a master that lost its fencing counters, by copying all of them from the others.
 //!
 //! A record on that master holds the progress, so any client can continue where another stopped.
-//! An ACL user who may read only the counters of its own prefix repairs those, under a separate
-//! record. An *admission* identifies a master's data since its last loss (see `admission.rs`).
+//! An *admission* identifies a master's data since its last loss (see `admission.rs`).
 //!
 //! Invariants:
 //! 1. A record names the target's admission and each source's, so a further data loss voids it.
 //! 2. A page is recorded only after it was written, and its source was seen to be still admitted.
 //! 3. A repaired master has the highest clock floor of its sources (see `jump.rs`).
+//! 4. A repair covers every prefix, or fails. With a Cluster in the list, it covers one hash tag.
 
 mod copy;
 mod jump;
-mod other_prefixes;
 mod periods;
 mod room;
 mod transfer;
 mod unmarked;
 
 use self::copy::Copier;
-use self::other_prefixes::Skip;
 use self::transfer::{Method, Transfer};
 use super::TaskContext;
 use super::admission::AdmissionDriver;
@@ -44,11 +42,23 @@ use tokio::sync::Notify;
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-/// Which names a repair covers; an index into [`repair_keys`].
+/// Who wants a repair.
+#[derive(Clone, Copy, PartialEq)]
+enum Initiator {
+    /// It leaves alone a master that is repaired for this handle's prefix.
+    Background,
+    Operator {
+        accept_loss: bool,
+    },
+}
+
+/// The finished repairs that a master records for its current admission.
 #[derive(Clone, Copy)]
-enum Scope {
-    All,
-    OwnPrefix,
+pub(super) struct Recorded {
+    /// Set if it has the counters of all prefixes.
+    all: Option<Repaired>,
+    /// Set if it has those of this handle's prefix, whose floor may be higher.
+    pub(super) own: Option<Repaired>,
 }
 
 /// A handle's knowledge of repairs.
@@ -59,8 +69,6 @@ pub(super) struct Repairs {
     complete: RefCell<BTreeMap<usize, Arc<str>>>,
     /// The highest clock floor in their records.
     pub(super) floor: Cell<Option<Fence>>,
-    /// Set until the end of an operator's repair, if that has left out other prefixes.
-    skipped: Cell<Option<Skip>>,
     enabled: Cell<bool>,
     pub(super) running: Cell<bool>,
     wake: Notify,
@@ -73,7 +81,6 @@ impl Repairs {
             admission: Rc::clone(admission),
             complete: RefCell::default(),
             floor: Cell::new(None),
-            skipped: Cell::new(None),
             enabled: Cell::new(false),
             running: Cell::new(false),
             wake: Notify::new(),
@@ -87,19 +94,26 @@ impl Repairs {
         }
     }
 
-    /// Takes the replies to [`repair_reads`], and returns what is repaired in each [`Scope`].
+    /// Takes the replies to [`repair_reads`].
     pub(super) fn handle_records(
         &self,
         master: usize,
         admission: &Arc<str>,
         records: &[Value],
-    ) -> [Option<Repaired>; 2] {
-        let [all, own] =
-            [0, 1].map(|scope| Repaired::parse(parse::bytes(records.get(scope)?)?, admission));
-        // What is intact for all names is so for the narrower scope too.
-        let own = own.max(all);
+    ) -> Recorded {
+        let shared = parse::into_result(records.first().cloned());
+        if shared.is_err_and(|fault| Reason::of(&fault) == Some(Reason::ForbiddenKey)) {
+            self.engine.notice(
+                "warning: this user cannot see that a master was repaired, so fencing tokens can jump; \
+                 grant it ~quorumlock:repair and ~quorumlock:periods",
+            );
+        }
+
+        let [all, prefixed] =
+            [0, 1].map(|index| Repaired::parse(parse::bytes(records.get(index)?)?, admission));
+        let own = prefixed.max(all);
         own.inspect(|repaired| self.set_complete(master, admission, *repaired));
-        [all, own]
+        Recorded { all, own }
     }
 
     fn set_complete(&self, master: usize, admission: &Arc<str>, repaired: Repaired) {
@@ -128,18 +142,25 @@ impl Repairs {
 
     pub(super) async fn is_repaired(&self, master: usize, admission: &Arc<str>) -> bool {
         let records = self.read_records(master).await;
-        records.is_some_and(|records| self.handle_records(master, admission, &records)[1].is_some())
+        records.is_some_and(|records| {
+            self.handle_records(master, admission, &records)
+                .own
+                .is_some()
+        })
     }
 
     /// Whether the records of the master with this `marker` show a repair of this handle's prefix
     /// that has left out the counters or the periods of any others.
     pub(super) async fn is_repaired_in_part(&self, master: usize, marker: Marker) -> bool {
-        if !self.may_have_other_prefixes() || marker.since == ServerTime::ZERO {
+        // The empty prefix includes all others, and in a Cluster those are separate deployments as a rule.
+        let settings = &self.engine.core.settings;
+        let has_cluster = settings.groups.iter().any(|group| group.is_cluster());
+        if settings.prefix.is_empty() || has_cluster || marker.since == ServerTime::ZERO {
             return false;
         }
 
         let records = self.read_records(master).await.unwrap_or_default();
-        let [all, own] = self.handle_records(master, &admission_of(marker), &records);
+        let Recorded { all, own } = self.handle_records(master, &admission_of(marker), &records);
         let has_counters = [all.is_some(), own.is_some()];
         [has_counters, self.has_periods(master, marker).await].contains(&[false, true])
     }
@@ -166,7 +187,7 @@ impl Repairs {
 
             self.running.set(true);
             for master in self.engine.voters().iter() {
-                if !matches!(self.repair(master, false).await, Ok(true)) {
+                if !matches!(self.repair(master, Initiator::Background).await, Ok(true)) {
                     due = clock::now().plus(pause);
                 }
             }
@@ -210,9 +231,7 @@ impl Repairs {
     /// Waits until no master is quarantined, repairs all of them, and gives each the highest counters
     /// and records of periods.
     pub(crate) async fn repair_all(&self, accept_loss: bool) -> Vec<Answer> {
-        let answers = self.repair_each(accept_loss).await;
-        self.report_skipped(&answers).await;
-        answers
+        name_permission(self.repair_each(accept_loss).await)
     }
 
     async fn repair_each(&self, accept_loss: bool) -> Vec<Answer> {
@@ -229,9 +248,11 @@ impl Repairs {
 
         let repair = async |master| {
             let periods = self.repair_periods(master).await;
-            while !self.repair(master, accept_loss).await? {}
-            self.repair_other_prefixes(master).await?;
-            self.confirm_repair(master).await.and(periods)
+            while !self
+                .repair(master, Initiator::Operator { accept_loss })
+                .await?
+            {}
+            self.check_watched(master).and(periods)
         };
         let repaired = self.engine.on_each(all, repair).await;
         if all.len() == 1 || !repaired.iter().all(Answer::is_granted) {
@@ -265,10 +286,14 @@ impl Repairs {
     /// Some refusals replace the connection. This waits for the new one, which the next steps need.
     async fn tolerate(&self, fault: &Fault) -> bool {
         use FaultKind::{BadCounter, Misconfigured, OutOfMemory, ReadOnly, Server, WrongType};
-        let is_lasting = matches!(
-            fault.kind(),
-            BadCounter | Misconfigured | OutOfMemory | ReadOnly | Server | WrongType
-        );
+        // A forbidden key may be another prefix's, which a repair never skips.
+        let forbids_command = fault.kind() == FaultKind::NoPermission
+            && Reason::of(fault) != Some(Reason::ForbiddenKey);
+        let is_lasting = forbids_command
+            || matches!(
+                fault.kind(),
+                BadCounter | Misconfigured | OutOfMemory | ReadOnly | Server | WrongType
+            );
         if is_lasting {
             let limit = self.engine.core.settings.connect_timeout;
             self.engine.settled(limit).await;
@@ -276,45 +301,23 @@ impl Repairs {
         is_lasting
     }
 
-    /// A Cluster keeps the counters of other prefixes in other slots.
-    fn widest_scope(&self) -> Scope {
+    /// Whether a repair covers the lock `key`. A Cluster keeps other hash tags in other slots.
+    fn covers(&self, key: &[u8]) -> bool {
         let mut groups = self.engine.core.settings.groups.iter();
-        match groups.any(|group| group.is_cluster()) {
-            true => Scope::OwnPrefix,
-            false => Scope::All,
-        }
+        groups.all(|group| group.serves(key))
     }
 
-    /// Raises the counters of all other masters to those of `source`, in the widest scope that the
-    /// ACL allows.
+    /// Raises the counters of all other masters to those of `source`.
     async fn copy_counters_to_all(&self, source: usize) -> Result<(), Fault> {
-        let copy = async |scope| {
-            let copier = self.copier_to_all(source, scope)?;
-            let mut stage = CopyStage::START;
-            while stage != CopyStage::Done {
-                stage = copier.copy(stage).await?;
-            }
-            Ok::<_, Fault>(())
-        };
-
-        self.in_widest_allowed_scope(copy).await
-    }
-
-    /// Runs `work` for all prefixes or, if the ACL forbids that, for this handle's.
-    async fn in_widest_allowed_scope<T>(
-        &self,
-        work: impl AsyncFn(Scope) -> Result<T, Fault>,
-    ) -> Result<T, Fault> {
-        match work(self.widest_scope()).await {
-            Err(fault) if fault.kind() == FaultKind::NoPermission => {
-                self.record_skip(Skip::after(&fault));
-                work(Scope::OwnPrefix).await
-            }
-            result => result,
+        let copier = self.copier_to_all(source)?;
+        let mut stage = CopyStage::START;
+        while stage != CopyStage::Done {
+            stage = copier.copy(stage).await?;
         }
+        Ok(())
     }
 
-    fn copier_to_all(&self, source: usize, scope: Scope) -> Result<Copier<'_>, Fault> {
+    fn copier_to_all(&self, source: usize) -> Result<Copier<'_>, Fault> {
         let id = self.source_id(source);
         if id.is_none() || self.unrepaired(source).is_some() {
             return Err(changed());
@@ -324,7 +327,6 @@ impl Repairs {
         targets.remove(source);
         Ok(Copier {
             repairs: self,
-            scope,
             source,
             id,
             targets,
@@ -332,45 +334,41 @@ impl Repairs {
         })
     }
 
-    /// Fails for a master whose data losses go unnoticed. Otherwise records the repair under this
-    /// handle's prefix too, for users who can read only that record.
-    async fn confirm_repair(&self, master: usize) -> Result<(), Fault> {
+    /// Fails for a master whose data losses go unnoticed.
+    fn check_watched(&self, master: usize) -> Result<(), Fault> {
         if self.admission.admission(master).is_none() {
             let detail = "it is unwatched, so a restart can be neither waited out nor detected";
             return Err(Fault::with_detail(FaultKind::Unrepaired, detail));
-        }
-        let prefix = &self.engine.core.settings.prefix;
-        let repaired = self.complete.borrow().get(&master).cloned();
-        if let Some(admission) = repaired.filter(|_| !prefix.is_empty()) {
-            let floor = self.floor.get();
-            self.raise_record(master, Scope::OwnPrefix, &admission, Repaired { floor })
-                .await?;
         }
         Ok(())
     }
 
     /// Repairs `target` if it needs it. Returns `false` if another client has taken over.
-    async fn repair(&self, target: usize, accept_loss: bool) -> Result<bool, Fault> {
+    async fn repair(&self, target: usize, initiator: Initiator) -> Result<bool, Fault> {
         let masters = self.engine.quorum_config.masters;
         let check_voter = || self.engine.links().check_voter(target, clock::now());
+        let is_left_alone =
+            || initiator == Initiator::Background && self.unrepaired(target).is_none();
         check_voter()?;
-        let Some(admission) = self.unrepaired(target) else {
+        let Some(admission) = self
+            .admission
+            .readmission(target)
+            .filter(|_| !is_left_alone())
+        else {
             return Ok(true);
         };
 
         // Reading the sources includes the target's own record, which may show that it is repaired.
         let sources = join_all((0..masters).map(|master| self.source(master))).await;
-        if self.unrepaired(target).is_none() {
+        if is_left_alone() || sources[target].as_ref().is_some_and(Source::is_intact) {
             return check_voter().map(|()| true);
         }
 
         // The counters count as lost only if every master has answered: a silent one may have them.
-        let intact = sources
-            .iter()
-            .flatten()
-            .filter(|source| source.repaired[Scope::OwnPrefix as usize].is_some());
+        let intact = sources.iter().flatten().filter(|source| source.is_intact());
         let is_lost = sources.iter().all(Option::is_some)
             && intact.count() < RepairStep::sources_needed(masters);
+        let accept_loss = initiator == Initiator::Operator { accept_loss: true };
         let jump = match is_lost {
             true => Some(self.plan_jump().await?),
             false => None,
@@ -381,36 +379,26 @@ impl Repairs {
             (None, false) => Method::Copy,
         };
 
-        // If the widest scope is forbidden or lacks sources, this handle's prefix may still do.
         let transfer = Transfer {
             repairs: self,
             target,
             admission: &admission,
             sources: &sources,
         };
-        let result = transfer.run(self.widest_scope(), method).await;
-        match result.as_ref().map_err(Fault::kind) {
-            Err(FaultKind::NoPermission | FaultKind::Unrepaired) => {
-                transfer.run(Scope::OwnPrefix, method).await
-            }
-            _ => result,
-        }
+        transfer.run(method).await
     }
 
     /// Records a finished repair, unless the record says as much.
     async fn raise_record(
         &self,
         master: usize,
-        scope: Scope,
         admission: &str,
         repaired: Repaired,
     ) -> Result<(), Fault> {
         let new = repaired.record(admission);
-        let (_, mut record) = self.swap_record(master, scope, &[]).await?;
+        let (_, mut record) = self.swap_record(master, &[]).await?;
         while Repaired::parse(&record, admission) < Some(repaired) {
-            (_, record) = self
-                .swap_record(master, scope, &[&record, new.as_bytes()])
-                .await?;
+            (_, record) = self.swap_record(master, &[&record, new.as_bytes()]).await?;
         }
         Ok(())
     }
@@ -420,10 +408,9 @@ impl Repairs {
     async fn swap_record(
         &self,
         master: usize,
-        scope: Scope,
         arguments: &[&[u8]],
     ) -> Result<(bool, Vec<u8>), Fault> {
-        let key = &repair_keys(&self.engine.core, master)[scope as usize];
+        let key = repair_key(&self.engine.core, master);
         let reply = self.engine.query(master, swap(&[key], arguments)).await?;
         let (wrote, [record, ..]) = swapped(&reply)?;
         Ok((wrote, record))
@@ -431,7 +418,7 @@ impl Repairs {
 
     async fn source(&self, master: usize) -> Option<Source> {
         let id = self.source_id(master)?;
-        let (repaired, earlier_floor) = match self.admission.readmission(master) {
+        let (recorded, earlier_floor) = match self.admission.readmission(master) {
             Some(admission) => {
                 let records = self.read_records(master).await?;
                 (
@@ -439,11 +426,14 @@ impl Repairs {
                     earlier_floor(&records, &admission),
                 )
             }
-            None => ([Some(Repaired::default()); 2], None),
+            None => {
+                let all = Some(Repaired::default());
+                (Recorded { all, own: all }, None)
+            }
         };
         Some(Source {
             id,
-            repaired,
+            recorded,
             earlier_floor,
         })
     }
@@ -458,10 +448,35 @@ impl Repairs {
 
 struct Source {
     id: Arc<str>,
-    /// Set for each [`Scope`] in which it has all counters.
-    repaired: [Option<Repaired>; 2],
+    recorded: Recorded,
     /// A clock floor that it has kept from before its latest loss.
     earlier_floor: Option<Fence>,
+}
+
+impl Source {
+    fn is_intact(&self) -> bool {
+        self.recorded.all.is_some()
+    }
+}
+
+/// The highest clock floor that any of `sources` records for its current admission.
+fn highest_floor(sources: &[Option<Source>]) -> Option<Fence> {
+    let sources = sources.iter().flatten();
+    sources
+        .filter_map(|source| source.recorded.own?.floor)
+        .max()
+}
+
+/// Says which permission a repair needs, in each of its `answers` that is the refusal of a key.
+fn name_permission(answers: Vec<Answer>) -> Vec<Answer> {
+    let needed = "a repair covers every prefix, and so needs ~quorumlock:*";
+    let explain = |answer| match answer {
+        Answer::Failed(fault) => {
+            Answer::Failed(fault.if_key_forbidden(Reason::ForbiddenRepair, needed))
+        }
+        answer => answer,
+    };
+    answers.into_iter().map(explain).collect()
 }
 
 /// Whether time alone will let another master vote. An undecided one may depend on a master that
@@ -487,9 +502,12 @@ fn changed() -> Fault {
 
 /// Reads the records that say whether a master is repaired.
 pub(super) fn repair_reads(core: &Core, master: usize) -> [Cmd; 2] {
-    repair_keys(core, master).map(|key| ask(&[b"GET", &key]))
+    core.record_keys(master, REPAIR_KEY)
+        .map(|key| ask(&[b"GET", &key]))
 }
 
-pub(super) fn repair_keys(core: &Core, master: usize) -> [Vec<u8>; 2] {
-    core.settings.groups[master].record_keys(REPAIR_KEY, &core.settings.prefix)
+/// The key of the record that a repair writes.
+pub(super) fn repair_key(core: &Core, master: usize) -> Vec<u8> {
+    let [key, _] = core.record_keys(master, REPAIR_KEY);
+    key
 }

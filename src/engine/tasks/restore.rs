@@ -235,8 +235,8 @@ impl Run<'_> {
                 let records = values.split_off(values.len().saturating_sub(2));
                 let notes = values.split_off(values.len().saturating_sub(self.keys.len()));
                 readings.earlier = readings.earlier.max(earlier_floor(&records, admission));
-                let scopes = restorer.repairs.handle_records(master, admission, &records);
-                intact = readings.record_notes(master, &notes, admission, scopes[1].is_some());
+                let recorded = restorer.repairs.handle_records(master, admission, &records);
+                intact = readings.record_notes(master, &notes, admission, recorded.own.is_some());
             }
 
             readings.recorded = restorer.repairs.floor.get();

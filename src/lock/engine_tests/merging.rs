@@ -183,7 +183,7 @@ async fn conforms(flavour: Flavour) {
     .await;
     assert!(eventually(secs(10), || !names.into_iter().any(is_recorded)));
 
-    // Without floors, as under the first release's ACL. A forbidden key fails the whole batch.
+    // Without floors, as under an ACL that forbids them. A forbidden key fails the whole batch.
     let fixture = Fixture::start(
         &flavour,
         &["~locks:*", "~quorumlock:member", "~quorumlock:fence:*"],

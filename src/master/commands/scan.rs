@@ -1,10 +1,7 @@
 //! Scans a master for fencing counters, floors and restoration notes; `counters.rs` explains them.
 
 use super::parse;
-use crate::master::{
-    CAUSE_KEY, FENCING_PATTERN, FLOOR_PREFIX, Fault, Key, LINEAGE_KEY, REPAIR_KEY, WITNESS_KEY,
-    counter_of, note_of,
-};
+use crate::master::{FENCING_PATTERN, FLOOR_PREFIX, Fault, Key, RECORD_KEYS, counter_of, note_of};
 use crate::quorum::RESERVED_PREFIX;
 use redis::{Cmd, Value};
 
@@ -51,8 +48,8 @@ impl Page {
         let counter_prefix = counter_of(&[]);
         let note_prefix = note_of(prefix);
         for key in keys {
-            // Under a narrow ACL, these records are stored under keys that look like notes.
-            let is_record = [REPAIR_KEY, LINEAGE_KEY, CAUSE_KEY, WITNESS_KEY]
+            // The records of a single prefix have keys that look like notes.
+            let is_record = RECORD_KEYS
                 .iter()
                 .any(|name| key.ends_with(name.as_bytes()));
             match key.strip_prefix(&*counter_prefix) {
@@ -71,6 +68,7 @@ impl Page {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::master::{REPAIR_KEY, prefixed_record_of};
 
     fn last_page(keys: &[Vec<u8>]) -> Value {
         let keys = Value::Array(keys.iter().cloned().map(Value::BulkString).collect());
@@ -85,7 +83,7 @@ mod tests {
             counter_of(b"other:a"),
             note_of(b"app:a"),
             note_of(b"other:a"),
-            note_of(&[b"app:", REPAIR_KEY.as_bytes()].concat()),
+            prefixed_record_of(REPAIR_KEY, b"app:"),
             REPAIR_KEY.into(),
         ];
         let reply = last_page(&keys);

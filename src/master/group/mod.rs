@@ -11,7 +11,7 @@ mod reconnect;
 pub(crate) use confirm::{Confirmation, Survey};
 
 use super::keys::hash_tag;
-use super::{Fault, FaultKind, note_of};
+use super::{Fault, FaultKind};
 use crate::config::Topology;
 use crate::config::group::{GroupConfig, Node};
 use crate::quorum::MARKER_KEY;
@@ -67,7 +67,7 @@ impl Group {
     }
 
     /// The key of a record about the whole master.
-    fn key(&self, name: &str) -> Vec<u8> {
+    pub(crate) fn key(&self, name: &str) -> Vec<u8> {
         [name.as_bytes(), &self.tag].concat()
     }
 
@@ -75,10 +75,9 @@ impl Group {
         self.key(MARKER_KEY)
     }
 
-    /// The two keys under which a record about the whole master may be stored. The second is for a
-    /// user whose ACL forbids the first; it has the form of a restoration note under `prefix`.
-    pub(crate) fn record_keys(&self, name: &str, prefix: &[u8]) -> [Vec<u8>; 2] {
-        [self.key(name), note_of(&[prefix, name.as_bytes()].concat())]
+    /// Whether this master can store the records of the lock `key`: in a Cluster, only those of its tag.
+    pub(crate) fn serves(&self, key: &[u8]) -> bool {
+        !self.is_cluster() || hash_tag(key) == Some(&self.tag)
     }
 
     /// In a Cluster, makes a redirect the transient failure of its whole request.

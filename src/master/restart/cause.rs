@@ -1,6 +1,6 @@
 //! Why a master is quarantined, and the record that tells other clients.
 //!
-//! Only the client that replaces a marker sees the evidence, and the marker's released format has no
+//! Only the client that replaces a marker sees the evidence, and the marker's format has no
 //! room for it. So that client stores the cause under a key of its own. Invariant: a cause never
 //! changes when a master votes.
 
@@ -123,9 +123,8 @@ impl QuarantineCause {
 
         // `masters admit` lets fencing tokens continue after `UnrecordedReplication`, and the new
         // marker erases what the old one said of a loss. A time in 1970 records none, or one that an
-        // earlier admission has dealt with. Nor does a quarantine that has this cause itself.
-        let records_no_loss = marker.since <= report.facts.time.long_before()
-            || old.earlier_cause == Some(Self::UnrecordedReplication);
+        // earlier admission has dealt with.
+        let records_no_loss = marker.since <= report.facts.time.long_before();
         let unrecorded = match records_no_loss {
             true => Self::UnrecordedReplication,
             false => Self::Unknown,

@@ -2,7 +2,7 @@
 //!
 //! It is `ADMISSION;complete`, or the admission followed by `;SOURCE=STAGE` for each source.
 //! `ADMISSION;floor F` is complete too, and says that each counter, even a missing one, counts as at
-//! least the *clock floor* F. Earlier releases take it for a repair that has not begun.
+//! least the *clock floor* F.
 //!
 //! An *admission* is the `run_id` and timestamp of a master's restart marker. It changes whenever
 //! the master may have lost data. A source is another master whose counters are copied.

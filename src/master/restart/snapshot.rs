@@ -25,8 +25,6 @@ pub(crate) struct Snapshot {
     pub(crate) link_age: Option<Duration>,
     /// Why it is quarantined, once that was determined or looked up.
     pub(crate) cause: Option<QuarantineCause>,
-    /// If a group's marker must be replaced during a quarantine, the cause recorded for that one.
-    pub(crate) earlier_cause: Option<QuarantineCause>,
 }
 
 impl Snapshot {
@@ -45,7 +43,6 @@ impl Snapshot {
             may_be_replaced: false,
             link_age: None,
             cause: None,
-            earlier_cause: None,
         }
     }
 
@@ -161,13 +158,6 @@ impl Snapshot {
     /// Whether the key holds something other than a marker.
     pub(crate) fn is_invalid(&self) -> bool {
         !self.stored[0].is_empty() && Marker::parse(&self.stored[0]).is_err()
-    }
-
-    /// Why a failover back to this server would go undetected, if it was promoted.
-    pub(crate) fn lineage_fault(&self) -> Option<Fault> {
-        let fault = self.lineage_refusal.as_ref()?;
-        let consequence = "failovers are not detected without the key quorumlock:lineage";
-        Some(fault.clone().explained(consequence))
     }
 
     /// The snapshot as it would be after storing `marker`.

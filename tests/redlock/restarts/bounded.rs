@@ -125,7 +125,7 @@ async fn a_user_without_access_to_floors_cannot_declare_a_master_repaired() {
     for server in fleet.iter() {
         command(
             server,
-            "ACL SETUSER default resetkeys ~quorumlock:member ~quorumlock:fence:*",
+            "ACL SETUSER default resetkeys ~quorumlock:[^f]* ~quorumlock:fence:*",
         );
     }
     let error = client(&fleet).await.repair_masters().await.unwrap_err();

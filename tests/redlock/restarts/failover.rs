@@ -27,17 +27,10 @@ async fn assert_refused(redlock: &Redlock) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_and_back_is_quarantined() {
-    // A new client, with and without the key quorumlock:lineage, and two that stay connected.
-    let released_acl = "resetkeys ~a ~quorumlock:member ~quorumlock:fence:*";
-    for (connected, acl) in [
-        (None, "on"),
-        (None, released_acl),
-        (Some(Restarts::Watchful), "on"),
-        (Some(Restarts::Guarded), "on"),
-    ] {
+    // A new client, and two that stay connected.
+    for connected in [None, Some(Restarts::Watchful), Some(Restarts::Guarded)] {
         let servers = pair();
         let (primary, replica, urls) = (&servers[0], &servers[1], [servers[0].url()]);
-        command(primary, &format!("ACL SETUSER default {acl}"));
         follow(replica, primary);
         let first =
             connect_with(settings(&urls, secs(60)).restarts(connected.unwrap_or_default())).await;
@@ -64,6 +57,37 @@ async fn a_failover_and_back_is_quarantined() {
         assert_refused(&connect_with(settings(&urls, secs(60))).await).await;
         assert_eq!(super::marker(primary), marker);
     }
+}
+
+/// Its next failover would go unnoticed. A server that was never promoted needs no such key.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_server_grants_nothing_until_its_lineage_is_permitted() {
+    let servers = pair();
+    let (primary, replica) = (&servers[0], &servers[1]);
+    let connect = |server: &Server| connect_with(settings([server.url()], SHORT_MAX_TTL));
+    follow(replica, primary);
+    for server in servers.iter() {
+        let rules = "resetkeys ~a ~quorumlock:member ~quorumlock:fence:*";
+        command(server, &format!("ACL SETUSER default {rules}"));
+    }
+    drop(connect(primary).await.lock("a").acquire().await.unwrap());
+
+    command(replica, "REPLICAOF NO ONE");
+    let redlock = connect(replica).await;
+    let error = redlock
+        .lock("a")
+        .wait(GENEROUS)
+        .acquire()
+        .await
+        .unwrap_err();
+    assert_eq!(faults(&error), [Some(FaultKind::NoPermission)], "{error}");
+    assert!(!error.is_wait_timeout(), "{error}");
+    assert!(error.to_string().contains("~quorumlock:lineage"), "{error}");
+    redlock.admit_masters(&[]).await.unwrap_err();
+
+    command(replica, "ACL SETUSER default ~quorumlock:lineage");
+    until(&redlock, 0, |it| it == Membership::Member).await;
+    drop(redlock.lock("a").wait(GENEROUS).acquire().await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -427,7 +427,7 @@ pub(crate) enum Maintenance {
     /// Migrate to fencing counters that expire; this cannot be undone
     #[command(long_about = help::BOUND_FENCES, after_help = help::BOUND_FENCES_EXAMPLES)]
     BoundFences {
-        /// Confirm that every fenced client is newer than the first release of 0.1.0 and may access quorumlock:floor:*
+        /// Confirm that every fenced client may access quorumlock:floor:*
         #[arg(long)]
         no_old_clients: bool,
     },

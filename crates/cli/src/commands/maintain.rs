@@ -14,7 +14,7 @@ use crate::output::render::{self, Answer};
 use crate::output::sanitize::redact;
 use crate::sys::exit::Exit;
 
-const UNCONFIRMED: &str = "this cannot be undone, and a fenced client from the first release of 0.1.0, or one without \
+const UNCONFIRMED: &str = "this cannot be undone, and a fenced client that cannot read the floors, as without \
     the permission ~quorumlock:floor:*, would repeat tokens afterwards; confirm with --no-old-clients that none remains";
 
 pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Result<Exit, Failure> {

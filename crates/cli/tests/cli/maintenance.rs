@@ -166,12 +166,7 @@ fn fenced_commands_repair_a_master() {
 }
 
 #[test]
-fn services_under_the_released_acl_see_a_repair() {
-    repair_as("operator");
-    repair_as("default");
-}
-
-fn repair_as(user: &str) {
+fn services_under_the_shipped_acl_see_a_repair() {
     let users = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../docker/masters/users.conf"
@@ -211,19 +206,13 @@ fn repair_as(user: &str) {
         findings.contains("not been repaired") && findings.contains("name by name instead"),
         "{findings}"
     );
-    by(user, "masters repair").expect(0);
+    by("operator", "masters repair").expect(0);
     assert!(
         !by("quorumlock", "doctor --json")
             .out
             .contains("not been repaired")
     );
     by("operator", "masters bound-fences").expect(2);
-    assert!(
-        by("operator", "masters bound-fences --no-old-clients")
-            .expect(69)
-            .err
-            .contains("~quorumlock:floor:*")
-    );
     fleet[1].kill();
     assert_eq!(
         by(

@@ -6,7 +6,9 @@
 use super::AdmissionDriver;
 use crate::master::commands::parse::into_result;
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{Fault, FaultKind, LINEAGE_KEY, ServerReport, links, swap, swapped};
+use crate::master::{
+    Fault, FaultKind, LINEAGE_KEY, Reason, ServerReport, links, prefixed_record_of, swap, swapped,
+};
 use crate::quorum::{Moment, RestartPolicy, RivalCheck, RivalVerdict};
 use crate::sys::clock;
 use futures_util::future::try_join;
@@ -30,47 +32,42 @@ impl AdmissionDriver {
         statistics: bool,
     ) -> Result<Snapshot, Fault> {
         if !self.engine.group(master).confirms() {
-            let snapshot = self.read_with_lineage(master, statistics).await?;
-            return Ok(self.with_earlier_cause(master, snapshot).await);
+            return self.read_with_lineage(master, statistics).await;
         }
+
         // A plain server that forbids these commands votes without restart detection. A replicated
         // master must not, so the fault is changed to one that keeps it out.
-        self.read_group(master)
-            .await
-            .map_err(|fault: Fault| match fault.is_unsupported() {
-                true => Fault::with_detail(
-                    FaultKind::NotAdmitted,
-                    format!("failovers cannot be detected: {fault}"),
-                ),
-                false => fault,
-            })
+        let keep_out = |fault: Fault| {
+            let needed = "failovers cannot be detected without ~quorumlock:member, \
+                          ~quorumlock:lineage and ~quorumlock:confirm";
+            let fault = fault.if_key_forbidden(Reason::ForbiddenLineage, needed);
+            if !fault.is_unsupported() || fault.forbids_lineage() {
+                return fault;
+            }
+            let detail = format!("failovers cannot be detected: {fault}");
+            Fault::with_detail(FaultKind::NotAdmitted, detail)
+        };
+        self.read_group(master).await.map_err(keep_out)
     }
 
-    /// Reads and judges a master with confirmed writes (R31), with the best records that the ACL allows.
+    /// Reads and judges a master with confirmed writes (R31), by its links if the ACL allows that.
     async fn read_group(&self, master: usize) -> Result<Snapshot, Fault> {
         let group = self.engine.group(master);
-        let prefix = &self.engine.core.settings.prefix;
-        let may_list = self.engine.links()[master].lists_links;
-
-        // Prefer a reading with the list of links. For each kind, try every key of the lineage.
-        let mut refusal = Fault::new(FaultKind::NoPermission);
-        for &lists_links in &[true, false][usize::from(!may_list)..] {
-            for lineage_key in group.record_keys(LINEAGE_KEY, prefix) {
-                let mut keys = vec![group.marker_key(), lineage_key];
-                if group.can_have_rival() {
-                    keys.push(group.confirm_key());
-                    keys.extend(lists_links.then(|| group.links_key()));
-                }
-                match self
-                    .judge_group(master, &Source { keys, lists_links })
-                    .await
-                {
-                    Err(fault) if fault.is_unsupported() => refusal = fault,
-                    result => return Ok(self.with_earlier_cause(master, result?).await),
-                }
+        let judge = async |lists_links: bool| {
+            let mut keys = vec![group.marker_key(), group.key(LINEAGE_KEY)];
+            if group.can_have_rival() {
+                keys.push(group.confirm_key());
+                keys.extend(lists_links.then(|| group.links_key()));
             }
+            let source = Source { keys, lists_links };
+            self.judge_group(master, &source).await
+        };
+
+        let may_list = self.engine.links()[master].lists_links;
+        match judge(may_list).await {
+            Err(fault) if may_list && fault.is_unsupported() => judge(false).await,
+            result => result,
         }
-        Err(refusal)
     }
 
     /// Follows the calling order of [`RivalCheck`]. If the marker must be replaced, the records are
@@ -199,7 +196,7 @@ impl AdmissionDriver {
             snapshot.report.replication.links = Some(links::ids(&list));
             snapshot.link_age = links::age(&list);
         }
-        Ok(snapshot)
+        self.with_prefixed_lineage(master, snapshot).await
     }
 
     async fn read_with_lineage(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
@@ -207,14 +204,51 @@ impl AdmissionDriver {
         // Not every server is checked, because a replication ID also changes harmlessly, as when a
         // backup tool attaches as the first replica. A group always is: a promoted replica that was
         // never in sync loses the trace of its promotion when its own first replica attaches.
-        if snapshot.report.has_lineage {
-            let prefix = &self.engine.core.settings.prefix;
-            for key in self.engine.group(master).record_keys(LINEAGE_KEY, prefix) {
-                match self.read_with(master, Some(key), statistics).await {
-                    Err(fault) if fault.is_unsupported() => snapshot.lineage_refusal = Some(fault),
-                    result => return result,
-                }
+        if !snapshot.report.has_lineage {
+            return Ok(snapshot);
+        }
+
+        let key = self.engine.group(master).key(LINEAGE_KEY);
+        match self.read_with(master, Some(key), statistics).await {
+            Err(fault) if fault.is_unsupported() => {
+                let detail = "failovers cannot be detected without ~quorumlock:lineage";
+                snapshot.lineage_refusal = Some(match Reason::of(&fault) {
+                    Some(Reason::ForbiddenKey) => {
+                        fault.if_key_forbidden(Reason::ForbiddenLineage, detail)
+                    }
+                    _ => {
+                        fault.explained("its lineage cannot be recorded, so failovers go unnoticed")
+                    }
+                });
+                Ok(snapshot)
             }
+            result => self.with_prefixed_lineage(master, result?).await,
+        }
+    }
+
+    /// Fills in a missing lineage from the key of this handle's prefix, where a client without the
+    /// shared key has stored it. The next write of the marker puts it under the shared key.
+    async fn with_prefixed_lineage(
+        &self,
+        master: usize,
+        mut snapshot: Snapshot,
+    ) -> Result<Snapshot, Fault> {
+        let [marker, lineage, ..] = &mut snapshot.stored;
+        let key = prefixed_record_of(LINEAGE_KEY, &self.engine.core.settings.prefix);
+        if marker.is_empty() || !lineage.is_empty() || !self.may_set(master, &key).await {
+            return Ok(snapshot);
+        }
+
+        let read = swap(&[&snapshot.keys[0], &key], &[]);
+        let reply = match self.engine.query(master, read).await {
+            Err(fault) if fault.is_unsupported() => return Ok(snapshot),
+            result => result?,
+        };
+
+        // Beside an older marker, a newer lineage would hide the promotion between them.
+        let (_, [its_marker, prefixed, ..]) = swapped(&reply)?;
+        if its_marker == *marker {
+            *lineage = prefixed;
         }
         Ok(snapshot)
     }

@@ -2,12 +2,11 @@
 //!
 //! A marker is *unconfirmed* if its writer could not check its maximum TTL against another master;
 //! `quorum/admission/max_ttl.rs` has the rules. That fact is stored under the key of the master's
-//! repair record, because existing ACLs allow that key, and earlier releases read the note as a
-//! repair that has not begun.
+//! repair record, where it reads as a repair that has not begun.
 
 use super::AdmissionDriver;
 use crate::engine::client::Link;
-use crate::engine::tasks::repair::{repair_keys, repair_reads};
+use crate::engine::tasks::repair::{repair_key, repair_reads};
 use crate::master::commands::parse;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, ask};
@@ -69,12 +68,9 @@ impl AdmissionDriver {
         if self.gather_evidence().await.iter().any(confirms) {
             return;
         }
-        for key in repair_keys(&self.engine.core, master) {
-            let note = ask(&[b"SET", &key, unconfirmed(marker).as_bytes()]);
-            if self.engine.query(master, note).await.is_ok() {
-                return;
-            }
-        }
+        let key = repair_key(&self.engine.core, master);
+        let note = ask(&[b"SET", &key, unconfirmed(marker).as_bytes()]);
+        drop(self.engine.query(master, note).await);
     }
 
     async fn all_tried(&self) {

@@ -37,7 +37,7 @@ use tokio::sync::{Mutex, Notify};
 
 /// When to ask again after a transient error, such as LOADING or OOM.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// When to read an invalid marker again, which an operator has to fix.
+/// When to read an invalid marker or a forbidden lineage again, which an operator has to fix.
 const INVALID_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// When to try a forbidden reading again. Each try adds to the ACL's log.
 const FORBIDDEN_RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -377,9 +377,13 @@ impl State {
     /// What the master refused or failed to report.
     fn fault(&self, master: usize) -> Option<Fault> {
         match self.masters[master].latest.as_ref()? {
-            Ok(snapshot) => snapshot.lineage_fault(),
+            Ok(snapshot) => snapshot.lineage_refusal.clone(),
             Err(fault) => Some(fault.clone()),
         }
+    }
+
+    fn forbids_lineage(&self, master: usize) -> bool {
+        self.fault(master).is_some_and(|it| it.forbids_lineage())
     }
 
     fn admission(&self, master: usize) -> Option<Arc<str>> {
@@ -416,7 +420,8 @@ impl State {
             // Asking at time zero returns a quarantine with its end, which `Voter` compares with
             // the clock.
             verdict: match self.machine.verdict(master, Moment::ZERO) {
-                // Its lineage record is not accessible, so failovers would go unnoticed.
+                _ if self.forbids_lineage(master) => Verdict::Away,
+                // The server itself cannot keep the lineage beside the marker.
                 Verdict::Counts if fault.is_some() => Verdict::Unwatched,
                 verdict => verdict,
             },
@@ -496,7 +501,9 @@ impl State {
             Err(fault) if fault.kind() == FaultKind::WrongType => {
                 machine.handle_invalid_marker(master, invalid)
             }
-            Err(fault) if fault.is_unsupported() => machine.handle_unreadable(master),
+            Err(fault) if fault.is_unsupported() && !fault.forbids_lineage() => {
+                machine.handle_unreadable(master)
+            }
             Err(_) => self.give_up(master),
         }
 
@@ -505,6 +512,10 @@ impl State {
             Known::Away => Some(now.plus(RETRY_AFTER)),
             Known::Spoilt(_) => Some(now.plus(INVALID_RETRY_AFTER)),
             Known::Unreadable if self.retries_forbidden => Some(now.plus(FORBIDDEN_RETRY_AFTER)),
+            // An external lock is judged without the lineage, and so need not wait for the permission.
+            _ if self.forbids_lineage(master) && !self.retries_forbidden => {
+                Some(now.plus(INVALID_RETRY_AFTER))
+            }
             _ => None,
         };
     }

@@ -2,8 +2,8 @@
 //!
 //! `master::counters` explains floors.
 
+use super::Repairs;
 use super::jump::Jump;
-use super::{Repairs, Scope};
 use crate::engine::client::Command;
 use crate::master::commands::counters::{FLOORS, parse_counter, raise_keys};
 use crate::master::commands::entry;
@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 pub(super) struct Copier<'a> {
     pub(super) repairs: &'a Repairs,
-    pub(super) scope: Scope,
     pub(super) source: usize,
     /// Identifies the source's data. The copy fails if that changes.
     pub(super) id: Option<Arc<str>>,
@@ -35,10 +34,8 @@ impl Copier<'_> {
             return Ok(stage.next(0));
         };
 
-        let page = self
-            .repairs
-            .scan_fences(source, cursor, self.prefix())
-            .await?;
+        let mut page = self.repairs.scan_fences(source, cursor, &[]).await?;
+        page.locks.retain(|key| self.repairs.covers(key));
         let counters = page.locks.iter().map(|key| counter_of(key));
         let reads = counters.flat_map(|key| entry::read(&key));
         let replies = self.read(reads.collect()).await?;
@@ -77,13 +74,6 @@ impl Copier<'_> {
             self.write(raise).await?;
         }
         Ok(stage.next(page.cursor))
-    }
-
-    pub(super) fn prefix(&self) -> &[u8] {
-        match self.scope {
-            Scope::All => &[],
-            Scope::OwnPrefix => &self.repairs.engine.core.settings.prefix,
-        }
     }
 
     async fn copy_floors(&self) -> Result<(), Fault> {

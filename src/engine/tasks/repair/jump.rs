@@ -1,11 +1,10 @@
 //! Takes, records and passes on the clock floor, to which tokens jump when too few masters are
 //! intact. `quorum/fence/jump.rs` says why that is safe.
 //!
-//! Invariant: a master with a floor has a marker that makes every release read its repair record.
-//! So one that has never lost data costs no such read, and an earlier release flags its tokens
-//! instead of going below the floor.
+//! Invariant: a master with a floor has a marker that makes clients read its repair record.
+//! So one that has never lost data costs no such read.
 
-use super::{Repairs, Scope, Source, changed, repair_reads};
+use super::{Repairs, Source, changed, highest_floor, repair_reads};
 use crate::answer::Answer;
 use crate::master::commands::parse;
 use crate::master::restart::repair::{Repaired, admission_of, recorded_floor};
@@ -101,19 +100,16 @@ impl Repairs {
         self.engine.on_each(all, share).await
     }
 
-    /// Raises the floor of `master` to the highest of `sources`, in each scope in which it is intact.
+    /// Raises the floor of `master` to the highest of `sources`.
     async fn share_floor_with(
         &self,
         master: usize,
         sources: &[Option<Source>],
     ) -> Result<(), Fault> {
         let source = sources[master].as_ref().ok_or_else(changed)?;
-        let own = |scope: Scope| source.repaired[scope as usize];
-        let highest = |scope: Scope| highest_repair(sources, scope);
-        let scopes = [Scope::All, Scope::OwnPrefix]
-            .into_iter()
-            .filter(|scope| own(*scope).is_some());
-        if scopes.clone().all(|scope| own(scope) == highest(scope)) {
+        let own = source.recorded.all.ok_or_else(changed)?;
+        let floor = highest_floor(sources);
+        if own.floor == floor {
             return Ok(());
         }
 
@@ -128,19 +124,9 @@ impl Repairs {
             marker.since = marker.since.long_before();
         }
 
-        // The records go first: under the new marker, a master without them counts as unrepaired.
-        for scope in scopes {
-            let repaired = highest(scope).unwrap_or_default();
-            match self
-                .raise_record(master, scope, &admission_of(marker), repaired)
-                .await
-            {
-                // The ACL may allow only the record of this handle's prefix.
-                Err(fault)
-                    if fault.kind() == FaultKind::NoPermission && matches!(scope, Scope::All) => {}
-                result => result?,
-            }
-        }
+        // The record goes first: under the new marker, a master without it counts as unrepaired.
+        self.raise_record(master, &admission_of(marker), Repaired { floor })
+            .await?;
 
         let is_written = self
             .admission
@@ -171,7 +157,10 @@ impl Repairs {
         let valid = engine.core.settings.markers.membership(&seen, None);
         let is_intact = valid.is_some_and(|member| {
             member.since <= ServerTime::LONG_AGO
-                || self.handle_records(0, &admission_of(member), &records)[1].is_some()
+                || self
+                    .handle_records(0, &admission_of(member), &records)
+                    .own
+                    .is_some()
         });
         let long_ago = seen.server.time.long_before();
         if let Some(admitted) = valid.filter(|member| is_intact && member.since <= long_ago) {
@@ -188,34 +177,24 @@ impl Repairs {
             .filter_map(|record| recorded_floor(parse::bytes(record)?));
         let floor = recorded.chain(jump).max();
 
-        // This time makes every release read the record, and so find the floor.
+        // This time makes clients read the record, and so find the floor.
         if floor.is_some() {
             marker.since = long_ago;
         }
 
-        // Version 0.1.1 needs a record even without a floor.
-        let admission = admission_of(marker);
-        let repaired = Repaired { floor };
-        let own_scope = (floor.is_some() && !engine.core.settings.prefix.is_empty())
-            .then_some(Scope::OwnPrefix);
-        for scope in [Scope::All].into_iter().chain(own_scope) {
-            match self.raise_record(0, scope, &admission, repaired).await {
-                Err(fault) if fault.kind() == FaultKind::NoPermission => {}
-                result => result?,
-            }
+        // Even without a floor, the record keeps the group intact once the list has other masters.
+        // A user who may not write it leaves the group unrepaired, which is safe.
+        match self
+            .raise_record(0, &admission_of(marker), Repaired { floor })
+            .await
+        {
+            Err(fault) if fault.kind() == FaultKind::NoPermission => {}
+            result => result?,
         }
 
         jump.inspect(|_| self.report_jump());
         Ok(marker)
     }
-}
-
-/// The finished repair with the highest floor that any of `sources` has for `scope`.
-fn highest_repair(sources: &[Option<Source>], scope: Scope) -> Option<Repaired> {
-    let sources = sources.iter().flatten();
-    sources
-        .filter_map(|source| source.repaired[scope as usize])
-        .max()
 }
 
 fn cannot_jump(reason: &str) -> Fault {

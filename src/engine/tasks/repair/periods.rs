@@ -1,55 +1,29 @@
 //! Copies the records of periodic jobs to a restarted master, so that it is a witness again.
 //!
-//! That has a [witness record](crate::master::commands::period) of its own, since earlier releases complete a
-//! repair without copying any period.
+//! That has a [witness record](crate::master::commands::period) of its own, since a repair in the
+//! background copies no period.
 
 use super::super::period::witness_keys;
 use super::copy::Copier;
-use super::other_prefixes::Skip;
 use super::room::Room;
-use super::{Repairs, Scope, changed};
+use super::{Repairs, changed};
 use crate::master::commands::counters::raise_keys;
 use crate::master::commands::parse;
 use crate::master::commands::period::{as_witness, recorded_since, witness_record};
 use crate::master::commands::scan::{scan, scanned};
-use crate::master::{Fault, FaultKind, PERIOD_PATTERN, Reason, ask, period_record_of};
+use crate::master::{Fault, PERIOD_PATTERN, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
 use std::ops::Range;
 
 impl Repairs {
-    /// Without the permissions this does nothing, and the jobs stay refused.
-    pub(super) async fn repair_periods(&self, target: usize) -> Result<(), Fault> {
-        let Some(marker) = self.source_id(target).and(self.admission.marker(target)) else {
-            return Ok(());
-        };
-
-        let mut is_permitted = false;
-        let mut refusal = None;
-        // The second is for users who can read only that record.
-        for scope in [self.widest_scope(), Scope::OwnPrefix] {
-            match self.copy_periods(target, marker, scope).await {
-                Err(fault) if fault.kind() == FaultKind::NoPermission => refusal = Some(fault),
-                Err(fault) => return Err(fault),
-                Ok(()) if self.engine.core.settings.prefix.is_empty() => return Ok(()),
-                Ok(()) => is_permitted = true,
-            }
-        }
-
-        match refusal {
-            Some(refusal) if is_permitted => self.record_skip(Skip::after(&refusal)),
-            Some(refusal) => self.report_refusal(&refusal),
-            None => {}
-        }
-        Ok(())
-    }
-
-    /// For each [`Scope`], whether a repair has copied the periods to the master with this `marker`.
+    /// Whether a repair has copied the periods to the master with this `marker`: for all prefixes, and
+    /// for this handle's alone.
     pub(super) async fn has_periods(&self, master: usize, marker: Marker) -> [bool; 2] {
         let reads = witness_keys(&self.engine.core, master).map(|key| ask(&[b"GET", &key]));
         let records = self.engine.query_many(master, reads.into()).await;
         let records = records.unwrap_or_default();
-        [0, 1].map(|scope| {
-            let record = records.get(scope);
+        [0, 1].map(|index| {
+            let record = records.get(index);
             record.is_some_and(|record| recorded_since(marker, record).is_some())
         })
     }
@@ -77,33 +51,19 @@ impl Repairs {
 
     /// Raises the records of all other masters to those of `source`, and makes none of them a witness.
     pub(super) async fn copy_periods_to_all(&self, source: usize, room: Room) -> Result<(), Fault> {
-        let copy = async |scope| self.copier_to_all(source, scope)?.copy_periods(room).await;
-        match self.in_widest_allowed_scope(copy).await {
-            Err(fault) if fault.kind() == FaultKind::NoPermission => self.report_refusal(&fault),
-            result => return result.map(drop),
-        }
-        Ok(())
+        self.copier_to_all(source)?
+            .copy_periods(room)
+            .await
+            .map(drop)
     }
 
-    fn report_refusal(&self, refusal: &Fault) {
-        let needed = match Reason::of(refusal) {
-            Some(Reason::ForbiddenScan) => "+scan",
-            Some(Reason::ForbiddenKey) => {
-                "~quorumlock:done:* and ~quorumlock:periods, or the prefix of those jobs"
-            }
-            _ => &format!("a command that a master refused: {refusal}"),
-        };
-        self.engine.notice(format!(
-            "warning: the records of periodic jobs were not repaired; that needs {needed}"
-        ));
-    }
-
-    async fn copy_periods(&self, target: usize, marker: Marker, scope: Scope) -> Result<(), Fault> {
+    pub(super) async fn repair_periods(&self, target: usize) -> Result<(), Fault> {
         let engine = &self.engine;
         let targets = Members::from_iter([target]);
-        if marker.since <= ServerTime::LONG_AGO {
+        let marker = self.source_id(target).and(self.admission.marker(target));
+        let Some(marker) = marker.filter(|marker| marker.since > ServerTime::LONG_AGO) else {
             return Ok(());
-        }
+        };
 
         let mut sources = Vec::new();
         for source in engine.core.all_masters().without(targets).iter() {
@@ -111,7 +71,6 @@ impl Repairs {
             if let id @ Some(_) = self.source_id(source) {
                 let copier = Copier {
                     repairs: self,
-                    scope,
                     source,
                     id,
                     targets,
@@ -124,10 +83,10 @@ impl Repairs {
         }
 
         // The target is now a witness as far back as enough of its sources are. Even if that gains
-        // nothing, the record shows which scope was copied.
+        // nothing, the record shows that all prefixes were copied.
         if let Some(since) = witness_since(sources, engine.quorum_config.masters) {
             let since = since.min(marker.since);
-            let key = &witness_keys(&engine.core, target)[scope as usize];
+            let [key, _] = &witness_keys(&engine.core, target);
             let record = engine.query(target, ask(&[b"GET", key])).await?;
             let known = recorded_since(marker, &record);
             if known.is_none_or(|known| since < known) {
@@ -152,19 +111,22 @@ impl Copier<'_> {
         let get = |key: &Vec<u8>| ask(&[b"GET", key]);
         let since = match self.repairs.admission.marker(source) {
             Some(marker) if marker.since > ServerTime::ZERO => {
-                let keys = &witness_keys(&engine.core, source)[..=self.scope as usize];
-                as_witness(marker, &self.read(keys.iter().map(get).collect()).await?).since
+                let [key, _] = &witness_keys(&engine.core, source);
+                as_witness(marker, &self.read(vec![get(key)]).await?).since
             }
             // An unwatched master is assumed never to lose data.
             _ => ServerTime::ZERO,
         };
 
-        let prefix = period_record_of(self.prefix());
+        let prefix = period_record_of(&[]);
         let mut cursor = 0;
         loop {
             let page = scan(cursor, PERIOD_PATTERN);
             let (next, mut keys) = scanned(&self.repairs.scan(source, page).await?)?;
-            keys.retain(|key| key.starts_with(&prefix));
+            keys.retain(|key| {
+                key.strip_prefix(&*prefix)
+                    .is_some_and(|lock| self.repairs.covers(lock))
+            });
 
             let replies = self.read(keys.iter().map(get).collect()).await?;
             let mut records = Vec::new();

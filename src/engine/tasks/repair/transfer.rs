@@ -2,7 +2,7 @@
 
 use super::copy::Copier;
 use super::jump::Jump;
-use super::{Repairs, Scope, Source};
+use super::{Repairs, Source, highest_floor};
 use crate::master::restart::repair::{self, Repaired};
 use crate::master::{Fault, FaultKind};
 use crate::quorum::{Fence, Members, RepairStep};
@@ -29,7 +29,7 @@ pub(super) struct Transfer<'a> {
 
 impl Transfer<'_> {
     /// Returns `false` if another client has taken over.
-    pub(super) async fn run(&self, scope: Scope, method: Method) -> Result<bool, Fault> {
+    pub(super) async fn run(&self, method: Method) -> Result<bool, Fault> {
         let Self {
             repairs,
             target,
@@ -37,16 +37,16 @@ impl Transfer<'_> {
             ..
         } = *self;
         let masters = self.sources.len();
-        let ids = self.usable(scope, method);
+        let ids = self.usable(method);
         let (needed, jump) = match method {
             Method::Copy => (RepairStep::sources_needed(masters), None),
             Method::Jump(jump) => (masters, Some(jump)),
             Method::AcceptLoss(jump) => (masters - 1, jump),
         };
-        let floor = self.highest_floor(scope, method, jump);
+        let floor = self.floor(method, jump);
 
         // The record may hold the progress of another client, which this one continues.
-        let (_, mut record) = repairs.swap_record(target, scope, &[]).await?;
+        let (_, mut record) = repairs.swap_record(target, &[]).await?;
         let mut stages = repair::decode(&record, admission, &ids);
         let repaired = loop {
             if let Some(repaired) = Repaired::parse(&record, admission) {
@@ -57,7 +57,6 @@ impl Transfer<'_> {
                 RepairStep::Copy(source, stage) => {
                     let copier = Copier {
                         repairs,
-                        scope,
                         source,
                         id: ids[source].clone(),
                         targets: Members::from_iter([target]),
@@ -78,7 +77,7 @@ impl Transfer<'_> {
 
             let wrote;
             (wrote, record) = repairs
-                .swap_record(target, scope, &[&record, next.as_bytes()])
+                .swap_record(target, &[&record, next.as_bytes()])
                 .await?;
             if !wrote {
                 return Ok(false);
@@ -93,26 +92,26 @@ impl Transfer<'_> {
     }
 
     /// The clock floor that the target's record gets (invariant 3 of the parent module).
-    fn highest_floor(&self, scope: Scope, method: Method, jump: Option<Jump>) -> Option<Fence> {
-        let sources = || self.sources.iter().flatten();
-        let recorded = sources().filter_map(|source| source.repaired[scope as usize]?.floor);
-
+    fn floor(&self, method: Method, jump: Option<Jump>) -> Option<Fence> {
         // Intact masters cover a floor from before the loss, and a jump exceeds it.
-        let earlier = sources()
+        let earlier = self
+            .sources
+            .iter()
+            .flatten()
             .filter_map(|source| source.earlier_floor)
             .filter(|_| matches!(method, Method::AcceptLoss(_)));
-        recorded
-            .chain(earlier)
+        earlier
+            .chain(highest_floor(self.sources))
             .chain(jump.map(|jump| jump.floor))
             .max()
     }
 
     /// The ID of each master that may be copied from.
-    fn usable(&self, scope: Scope, method: Method) -> Vec<Option<Arc<str>>> {
+    fn usable(&self, method: Method) -> Vec<Option<Arc<str>>> {
         let id = |(master, source): (usize, &Option<Source>)| {
             let source = source.as_ref()?;
             let is_usable = match method {
-                Method::Copy => master != self.target && source.repaired[scope as usize].is_some(),
+                Method::Copy => master != self.target && source.is_intact(),
                 Method::Jump(_) => true,
                 Method::AcceptLoss(_) => master != self.target,
             };

@@ -7,7 +7,7 @@
 //! with restart detection judges the masters as it would have before.
 
 use super::room::Room;
-use super::{Repairs, changed};
+use super::{Repairs, changed, name_permission};
 use crate::answer::Answer;
 use crate::master::commands::parse;
 use crate::master::{Fault, ask};
@@ -49,9 +49,7 @@ impl Repairs {
                 false => Err(changed()),
             }
         };
-        let answers = engine.on_each(all, copy).await;
-        self.report_skipped(&answers).await;
-        Some(answers)
+        Some(name_permission(engine.on_each(all, copy).await))
     }
 
     /// Reads the marker with a plain `GET`, which needs no permission for `INFO`. A marker that is

@@ -9,7 +9,7 @@
 //!    queues say. So queues that disagree on the order cannot block each other.
 //! 2. A handle that is far from a quorum cannot tell which master the others follow. It queues on all
 //!    candidates, so that they do not overtake it.
-//! 3. Handles that have not noticed an erratic home, and those of earlier releases, queue only there.
+//! 3. Handles that have not noticed an erratic home queue only there.
 //!    So a handle that has noticed gives them a head start, unless it is first in both of its queues.
 
 use super::Position;

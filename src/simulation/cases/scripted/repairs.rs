@@ -19,8 +19,10 @@ use crate::simulation::world::World;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const FLOOR: &str = "quorumlock:floor:5";
+const PREFIXED_RECORD: &str = "quorumlock:fence:quorumlock:p:quorumlock:repair";
 const SCAN_OF_COUNTERS: &str = "SCAN 0 MATCH quorumlock:f*";
 const SCAN_OF_PERIODS: &str = "SCAN 0 MATCH quorumlock:done:*";
+const FORBIDDEN_KEY: &str = "-NOPERM No permissions to access a key\r\n";
 /// A reply to `SCAN` that has no keys, and continues at the cursor 1.
 const EMPTY_PAGE: &str = "*2\r\n$1\r\n1\r\n*0\r\n";
 
@@ -281,8 +283,7 @@ fn the_records_of_jobs_are_copied_from_pages_after_an_empty_one() {
 
         let repaired = world.server_of(0);
         assert_eq!(get(repaired, "quorumlock:done:p:job").unwrap(), "7");
-        // A service's ACL may allow only this record of the copy.
-        assert!(get(repaired, "quorumlock:fence:quorumlock:p:quorumlock:periods").is_some());
+        assert!(get(repaired, "quorumlock:periods").is_some());
     });
 }
 
@@ -352,19 +353,18 @@ fn a_recorded_jump_that_is_ahead_of_the_clock_prevents_another_until_the_loss_is
 }
 
 #[test]
-fn a_repair_succeeds_only_if_every_master_has_some_record_of_the_jump() {
-    for (request, error, succeeds) in [
-        ("Swap 1 quorumlock:repair", FORBIDDEN, true),
-        ("Swap 1 quorumlock:repair", FULL, false),
-        ("quorumlock:repair", FORBIDDEN, false),
-    ] {
+fn a_repair_succeeds_only_if_every_master_records_the_jump() {
+    for error in [FORBIDDEN_KEY, FULL] {
         passes_with(&masters(3), async |world| {
             let redlock = connect(world, builder(world).prefix("p:")).await;
             record_jump(world, &redlock, 1_000).await;
 
-            answer(world, 0, &[(request, error)]);
-            let result = redlock.repair_masters().await;
-            assert_eq!(result.is_ok(), succeeds, "{request} {error}");
+            answer(world, 0, &[("Swap 1 quorumlock:repair", error)]);
+            redlock.repair_masters().await.unwrap_err();
+
+            answer(world, 0, &[]);
+            redlock.repair_masters().await.unwrap();
+            assert_eq!(recorded_repair(world, 0).unwrap().floor, Fence::new(1_000));
         });
     }
 }
@@ -426,53 +426,78 @@ fn a_master_that_changes_at_the_end_of_a_repair_gets_no_record_of_the_jump() {
 }
 
 #[test]
-fn a_second_repair_covers_the_prefixes_that_the_first_was_forbidden() {
+fn a_repair_fails_until_it_may_write_the_shared_records() {
+    for forbidden in [" quorumlock:repair", " quorumlock:periods"] {
+        passes_with(&masters(3), async |world| {
+            let redlock = connect(world, builder(world).prefix("p:")).await;
+            lose_data(world, &redlock, &[0]).await;
+
+            answer(world, 0, &[(forbidden, FORBIDDEN_KEY)]);
+            let error = redlock.repair_masters().await.unwrap_err();
+            assert!(error.to_string().contains("~quorumlock:*"), "{error:#}");
+
+            answer(world, 0, &[]);
+            redlock.repair_masters().await.unwrap();
+            assert!(recorded_repair(world, 0).is_some());
+        });
+    }
+}
+
+/// A service repairs in the background, and may read only its own counters.
+#[test]
+fn a_repair_that_may_not_copy_another_prefix_vouches_for_none() {
     passes_with(&masters(3), async |world| {
         let redlock = connect(world, builder(world).prefix("p:")).await;
+        assert_eq!(next_token(&redlock, "a").await, (1, false));
+        for source in 1..3 {
+            set(world.server_of(source), "quorumlock:fence:other:a", 7);
+            answer(world, source, &[("fence:other:a", FORBIDDEN_KEY)]);
+        }
         lose_data(world, &redlock, &[0]).await;
 
-        answer(world, 0, &[(" quorumlock:repair", FORBIDDEN)]);
-        redlock.repair_masters().await.unwrap();
+        assert_eq!(next_token(&redlock, "a").await, (2, false));
+        let error = redlock.repair_masters().await.unwrap_err();
+        assert!(error.to_string().contains("~quorumlock:*"), "{error:#}");
         assert_eq!(recorded_repair(world, 0), None);
-
-        answer(world, 0, &[]);
-        redlock.repair_masters().await.unwrap();
-        assert!(recorded_repair(world, 0).is_some());
     });
 }
 
-/// The only record of another prefix is on the second of three pages.
+/// Each master has a record for one prefix alone, which has the only copy of a clock floor.
 #[test]
-fn a_repair_warns_of_jobs_that_it_has_skipped_under_other_prefixes() {
+fn the_floor_of_one_prefix_survives_a_repair_of_all() {
+    const FLOOR: u64 = 5_000;
+
     passes_with(&masters(3), async |world| {
-        let redlock = connect(world, builder(world).prefix("p:")).await;
-        lose_data(world, &redlock, &[0]).await;
+        let settings = builder(world).prefix("p:").fence_jump(false);
+        let redlock = connect(world, settings).await;
+        lose_data(world, &redlock, &[0, 1, 2]).await;
+        let floor = Fence::new(FLOOR);
+        for master in 0..3 {
+            let record = Repaired { floor }.record(&admission_of(world.marker(master).unwrap()));
+            set(world.server_of(master), PREFIXED_RECORD, record);
+        }
+        assert_eq!(next_token(&redlock, "a").await, (FLOOR + 1, false));
 
-        let pages = [
-            (SCAN_OF_PERIODS, EMPTY_PAGE),
-            (
-                "SCAN 1 ",
-                "*2\r\n$1\r\n2\r\n*1\r\n$21\r\nquorumlock:done:other\r\n",
-            ),
-        ];
-        answer(world, 0, &[(" quorumlock:periods", FORBIDDEN)]);
-        answer(world, 2, &pages);
-
-        redlock.repair_masters().await.unwrap();
-        assert!(has_warned(&redlock, "skipped other prefixes"));
+        // Those records say nothing about other prefixes.
+        redlock.repair_masters().await.unwrap_err();
+        redlock.repair_masters_accepting_loss().await.unwrap();
+        for master in 0..3 {
+            assert_eq!(recorded_repair(world, master), Some(Repaired { floor }));
+        }
     });
 }
 
-/// A Cluster keeps them in other slots, perhaps on other nodes.
+/// A Cluster keeps other tags in other slots, perhaps on other nodes.
 #[test]
-fn a_repair_with_a_cluster_leaves_other_prefixes_alone() {
+fn a_repair_with_a_cluster_covers_its_hash_tag() {
     let plan = Plan {
         group: contended(Topology::Cluster, true, vec![]).group,
         ..masters(3)
     };
 
     passes_with(&plan, async |world| {
-        let redlock = connect(world, builder(world)).await;
+        let prefix = format!("{}team:", world.tag());
+        let redlock = connect(world, builder(world).prefix(prefix)).await;
         let own = format!("quorumlock:fence:{}a", world.tag());
         set(world.server_of(1), &own, 7);
         set(world.server_of(1), "quorumlock:fence:{other}a", 7);
@@ -481,6 +506,8 @@ fn a_repair_with_a_cluster_leaves_other_prefixes_alone() {
         redlock.repair_masters().await.unwrap();
         assert!(get(world.server_of(2), &own).is_some());
         assert_eq!(get(world.server_of(2), "quorumlock:fence:{other}a"), None);
+        // That record would vouch for the other tag too.
+        assert_eq!(recorded_repair(world, 2), None);
     });
 }
 

@@ -76,6 +76,18 @@ pub(super) async fn try_all(
         });
     }
     remove(conn, &counter).await;
+
+    // In a Cluster, the records end with the marker's hash tag.
+    let tag = &marker[layout::MARKER_KEY.len()..];
+    let records = layout::RECORD_KEYS.map(|name| [name.as_bytes(), tag].concat());
+    for record in records {
+        tried.push(Permission {
+            command: "GET",
+            purpose: Purpose::Records,
+            answer: conn.query(&[b"GET", &record]).await.map(drop),
+        });
+    }
+
     let answer = entry.subscribe(&channel, reply_timeout).await;
     tried.push(Permission {
         command: "SUBSCRIBE",

@@ -354,6 +354,8 @@ pub(super) enum Purpose {
     Repairs,
     /// Detecting restarts.
     Restarts,
+    /// The records of failovers and repairs, which all prefixes share.
+    Records,
     /// Release notifications to waiters, over pub/sub.
     WakeUps,
     /// The queue of waiters.

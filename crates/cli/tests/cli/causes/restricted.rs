@@ -3,38 +3,31 @@
 use quorumlock_masters::{Fleet, Group, eventually};
 
 use super::{PATIENT, ask, await_replication, restart_empty, tell};
-use crate::published::rights::{create_user, refusals};
+use crate::published::rights::{refusals, user_without};
 use crate::support::{WAIT_LIMIT, on_urls, output, words};
 
-const RELEASED_ACLS: [&str; 2] = [
-    include_str!("../../../../../docker/masters/users.conf"),
-    include_str!("../../../../../docker/masters/users.conf"),
-];
-
 #[test]
-fn a_released_acl_stores_the_cause_under_its_prefix() {
-    for file in RELEASED_ACLS {
-        let mut users = file.lines();
-        let rights = users.find_map(|line| line.strip_prefix("user quorumlock "));
-        let (fleet, rights) = (Fleet::start(3), words(rights.unwrap()));
-        let urls = Vec::from_iter(fleet.iter().map(|it| create_user(it, "app", &rights, "")));
-        let ask = |line: &str| {
-            let mut command = on_urls(&urls);
-            command.args(words(PATIENT)).args(["--prefix", "locks:"]);
-            output(command, words(line))
-        };
-        ask("masters admit").expect(0);
-        tell(&fleet[0], "FLUSHALL");
-        // A command ends at its quorum, and so may leave the flushed master to the next one.
-        assert!(eventually(WAIT_LIMIT, || {
-            tell(&fleet[0], "DEL quorumlock:member");
-            ask("run k -- sleep 0.2").expect(0);
-            fleet[0].exists("quorumlock:fence:quorumlock:locks:quorumlock:cause")
-        }));
-        let report = ask("doctor --json").out;
-        assert!(report.contains("quarantined after a flush"), "{report}");
-        assert!(!refusals(&fleet[0]).contains(&"quorumlock:cause".to_owned()));
-    }
+fn a_user_without_the_cause_key_locks_and_is_never_refused_it() {
+    let fleet = Fleet::start(3);
+    let limit = |server| user_without(server, &["~quorumlock:cause"]);
+    let urls = Vec::from_iter(fleet.iter().map(limit));
+    let ask = |line: &str| {
+        let mut command = on_urls(&urls);
+        command.args(words(PATIENT)).args(["--prefix", "locks:"]);
+        output(command, words(line))
+    };
+    ask("masters admit").expect(0);
+    tell(&fleet[0], "FLUSHALL");
+
+    // A command ends at its quorum, and so may leave the flushed master to the next one.
+    assert!(eventually(WAIT_LIMIT, || {
+        ask("run k -- sleep 0.2").expect(0);
+        fleet[0].exists("quorumlock:member")
+    }));
+    assert!(!refusals(&fleet[0]).contains(&"quorumlock:cause".to_owned()));
+
+    let report = ask("doctor --json").out;
+    assert!(report.contains("~quorumlock:cause"), "{report}");
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod groups;
 mod interface;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod prefixed;
 mod recovery;
 mod stored;
 

@@ -81,13 +81,13 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
 ];
 
 /// Rights that have a fallback. These tests leave them out.
-const WITH_FALLBACK: [&str; 6] = [
-    "+setrange",
+const WITH_FALLBACK: [&str; 2] = ["+setrange", "~quorumlock:floor:*"];
+/// Rights that matter only after a restart or failover, where other tests remove them.
+const FOR_RECOVERY: [&str; 4] = [
     "~quorumlock:cause",
     "~quorumlock:periods",
     "~quorumlock:lineage",
     "~quorumlock:repair",
-    "~quorumlock:floor:*",
 ];
 
 /// The ACL rules of a published user.
@@ -337,6 +337,7 @@ async fn each_published_permission_is_needed_by_an_operation() {
             .iter()
             .map(|(permission, _)| *permission)
             .chain(WITH_FALLBACK)
+            .chain(FOR_RECOVERY)
             .collect()
     );
     for &operation in OPERATIONS {

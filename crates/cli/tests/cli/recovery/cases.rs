@@ -138,7 +138,7 @@ fn forget_lifts_one_loss_for_one_job() {
 }
 
 #[test]
-fn a_repair_that_may_not_copy_periods_succeeds_and_vouches_for_none() {
+fn a_repair_that_may_not_copy_periods_fails_and_vouches_for_none() {
     let (fleet, shell) = used(3);
     // A job's own record need not reach more than a quorum.
     tell(&fleet, "SET quorumlock:done:job 1");
@@ -152,7 +152,7 @@ fn a_repair_that_may_not_copy_periods_succeeds_and_vouches_for_none() {
         restart_empty(server);
         tell(&fleet, "ACL SETUSER operator on >x +@all ~quorumlock:[^d]*");
         let said = operator.run("masters repair");
-        assert!(said.expect(0).err.contains("were not repaired"), "{said:?}");
+        assert!(said.expect(69).err.contains("~quorumlock:*"), "{said:?}");
     }
     assert_eq!(shell.job("due"), Refused);
 }

@@ -62,48 +62,44 @@ fn tokens_jump_if_a_client_has_replaced_the_marker() {
     assert_jump_after_admit(&group);
 }
 
-/// The URL of a user who keeps the lineage under its own prefix, and has these further `rules`.
-fn narrow_url(group: &Group, name: &str, rules: &str) -> String {
-    let shared = "~quorumlock:member ~quorumlock:confirm";
-    let own = format!("~{name}:* ~quorumlock:*:{name}:*");
-    let line = format!("ACL SETUSER {name} on >x +@all &* {shared} {own} {rules}");
-    ask(group, line.trim_end());
-    format!("redis://{name}:x@{}?replicas=2", group[0].address())
-}
-
-/// The operator has no record of the lineage yet, so it replaces the service's marker once more.
+/// The operator finds the service's record of the lineage, and so leaves its quarantine as it is.
 #[test]
-fn tokens_continue_if_a_second_user_repeats_the_quarantine() {
-    for shares_cause in [false, true] {
-        let group = Group::start(2);
-        let shell = |url, prefix| {
-            let shell = Shell::new(vec![url]).with("MAX_TTL", "1h");
-            shell.with("PREFIX", prefix)
-        };
-        assert_eq!(shell(group[0].url(), "a:").token("a"), (1, false));
+fn tokens_continue_if_another_prefix_has_started_the_quarantine() {
+    let group = Group::start(2);
+    let shell = |url, prefix| {
+        let shell = Shell::new(vec![url]).with("MAX_TTL", "1h");
+        shell.with("PREFIX", prefix)
+    };
+    assert_eq!(shell(group[0].url(), "a:").token("a"), (1, false));
 
-        let rules = if shares_cause {
-            "~quorumlock:cause"
-        } else {
-            ""
-        };
-        let service = shell(narrow_url(&group, "a", rules), "a:");
-        service.run("run b -n -- true").expect(69);
-
-        let operator = match shares_cause {
-            true => shell(narrow_url(&group, "b", rules), "b:"),
-            false => shell(group.url(0), "a:"),
-        };
-        operator.run("masters admit").expect(0);
-        assert_eq!(service.token("a"), (2, false));
-    }
+    let service = shell(group.url(0), "a:");
+    service.run("run b -n -- true").expect(69);
+    shell(group.url(0), "b:").run("masters admit").expect(0);
+    assert_eq!(service.token("a"), (2, false));
 }
 
 #[test]
-fn tokens_jump_if_a_second_user_repeats_the_quarantine_after_a_loss() {
-    let group = after_a_loss();
-    let service = Shell::new(vec![narrow_url(&group, "a", "~quorumlock:cause")]);
-    let said = service.with("PREFIX", "a:").run("run b -n -- true");
-    said.expect(69);
-    assert_jump_after_admit(&group);
+fn a_user_without_the_lineage_is_refused_at_once() {
+    let group = Group::start(2);
+    let shell = Shell::new(vec![group.url(0)]);
+    shell.run("masters admit").expect(0);
+
+    ask(&group, "ACL SETUSER default resetkeys ~b ~quorumlock:[^l]*");
+    let said = shell.run("run b -- true");
+    assert_ne!(said.code(), 0);
+    assert!(said.err.contains("~quorumlock:lineage"), "{said:?}");
+}
+
+#[test]
+fn a_lineage_under_the_prefix_counts_until_the_shared_one_is_written() {
+    let group = Group::start(2);
+    let shell = Shell::new(vec![group.url(0)]).with("MAX_TTL", "1h");
+    shell.run("masters admit").expect(0);
+    let prefixed = "quorumlock:fence:quorumlock:quorumlock:lineage";
+
+    ask(&group, &format!("RENAME quorumlock:lineage {prefixed}"));
+    shell.run("run b -n -- true").expect(0);
+
+    ask(&group, "SET quorumlock:lineage other");
+    shell.run("run b -n -- true").expect(69);
 }

@@ -69,17 +69,20 @@ fn a_repair_copies_what_only_the_last_master_has() {
 }
 
 #[test]
-fn a_repair_with_a_narrow_acl_copies_its_own_prefix() {
+fn a_repair_with_a_narrow_acl_fails_only_beside_another_prefix() {
     let fleet = Fleet::start(3);
     tell(&fleet[2..], "SET quorumlock:fence:own:a 7");
-    tell(&fleet[2..], "SET quorumlock:fence:other:a 7");
-    tell(&fleet[2..], "SET quorumlock:done:own:job 7");
-    let urls = as_user(&fleet, "+@all ~quorumlock:member ~quorumlock:fence:own:*");
+    let narrow = operator(as_user(
+        &fleet,
+        "+@all ~quorumlock:member ~quorumlock:*:own:*",
+    ));
 
-    let said = operator(urls).run("masters repair --prefix own:");
-    assert!(said.expect(0).err.contains("were not repaired"), "{said:?}");
+    narrow.run("masters repair --prefix own:").expect(0);
     assert_eq!(fleet[0].get("quorumlock:fence:own:a").unwrap(), b"7");
-    assert_eq!(fleet[0].get("quorumlock:fence:other:a"), None);
+
+    tell(&fleet[2..], "SET quorumlock:fence:other:a 7");
+    let said = narrow.run("masters repair --prefix own:");
+    assert!(said.expect(69).err.contains("~quorumlock:*"), "{said:?}");
 }
 
 #[test]

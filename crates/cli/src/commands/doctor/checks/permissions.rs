@@ -87,9 +87,10 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
                 .filter(|permission| {
                     permission.command != "INCR" || server.diagnosis.bounded.is_none()
                 });
-            let commands: Vec<String> = lacking
+            let mut commands: Vec<String> = lacking
                 .map(|permission| permission.command.to_owned())
                 .collect();
+            commands.dedup();
             (!commands.is_empty()).then(|| (index, list(&commands)))
         };
         // The other keys contain the lock's, so with a wrong prefix their refusals mean nothing.
@@ -113,6 +114,7 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
         Purpose::Notes,
         Purpose::Repairs,
         Purpose::Restarts,
+        Purpose::Records,
         Purpose::WakeUps,
         Purpose::FairWaiting,
         Purpose::Holders,
@@ -165,6 +167,11 @@ fn finding(
             "Restarts go undetected, so the master may grant a lock twice.",
             "+info +time +get +set +eval ~quorumlock:member",
         ),
+        Purpose::Records => (
+            "a shared record",
+            "After a failover the master can grant this user no lock. After a repair, its fencing tokens can still jump, and its periodic jobs be refused.",
+            "~quorumlock:lineage ~quorumlock:repair ~quorumlock:periods ~quorumlock:cause",
+        ),
         Purpose::FairWaiting => (
             "quorumlock:queue:*",
             "Waiters race for a released lock, so some can starve.",
@@ -193,9 +200,11 @@ fn finding(
         Purpose::FairWaiting | Purpose::Holders | Purpose::Releases | Purpose::Repairs => {
             Finding::note("rights", what)
         }
-        Purpose::Fences | Purpose::Notes | Purpose::Restarts | Purpose::WakeUps => {
-            Finding::warning("rights", indices, what)
-        }
+        Purpose::Fences
+        | Purpose::Notes
+        | Purpose::Restarts
+        | Purpose::Records
+        | Purpose::WakeUps => Finding::warning("rights", indices, what),
     };
     finding.with_advice(why, &fix)
 }

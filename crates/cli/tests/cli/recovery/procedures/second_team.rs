@@ -1,32 +1,25 @@
-//! A repair covers every team's prefix, or says that it does not.
+//! A repair covers every team's prefix, or fails and names the permission.
 
-use quorumlock_masters::{Fleet, Server};
+use quorumlock_masters::Server;
 
 use super::workload::assert_undisturbed;
-use super::{findings, operator, printed, remedy, start, teams};
+use super::{findings, operator, printed, start, teams};
+use crate::published::rights::published;
 use crate::recovery::{JUMPED, Outcome, Shell, tell};
 
-const SKIPPED: &str = "has skipped other prefixes";
-
-/// The `users.conf` of the first release, and of a later one that shares the records of repairs.
-const RELEASED: [&str; 2] = [
-    include_str!("../../../../../../docker/masters/users.conf"),
-    include_str!("../../../../../../docker/masters/users.conf"),
-];
-
-/// Gives `operator` the rules of a released file, until the servers restart.
-fn limit_operator(servers: &[Server], users: &str) {
-    let mut lines = users.lines();
-    let rules = lines.find_map(|line| line.strip_prefix("user operator "));
-    let command = format!("ACL SETUSER operator resetkeys {}", rules.unwrap());
+/// Gives `operator` only the keys of the service with its prefix, until the servers restart.
+fn limit_operator(servers: &[Server]) {
+    let mut keys = published("quorumlock");
+    keys.retain(|rule| rule.starts_with('~'));
+    let command = format!("ACL SETUSER operator resetkeys {}", keys.join(" "));
     tell(servers, &command);
 }
 
-/// Restarts a master, and returns what a repair under that file says.
-fn repair_under(users: &str, fleet: &Fleet, master: usize) -> String {
-    fleet[master].restart();
-    limit_operator(fleet, users);
-    repair(&operator(&fleet.urls()))
+#[track_caller]
+fn assert_repair_needs_all_keys(shell: &Shell) {
+    let said = shell.run("masters repair");
+    let remedy = "run this as a user with ~quorumlock:*";
+    assert!(said.expect(69).err.contains(remedy), "{said:?}");
 }
 
 /// What a successful repair says on standard error.
@@ -46,8 +39,7 @@ fn a_rolling_restart_disturbs_neither_team() {
     assert_undisturbed(&teams, || {
         for server in fleet.iter() {
             server.restart();
-            let said = operator.run(&repair);
-            assert!(!said.expect(0).err.contains(SKIPPED), "{said:?}");
+            operator.run(&repair).expect(0);
         }
     });
 
@@ -60,25 +52,19 @@ fn a_rolling_restart_disturbs_neither_team() {
 
 #[test]
 #[ignore = "slow"]
-fn a_repair_that_skips_a_team_says_so_and_its_remedy_works() {
+fn a_repair_that_would_skip_a_team_fails_and_its_remedy_works() {
     let fence = |team: &Shell| assert_eq!(team.token("idle"), (1, false));
     let job = |team: &Shell| assert_eq!(team.job("daily"), Outcome::Ran);
 
-    for (users, use_masters) in RELEASED
-        .into_iter()
-        .flat_map(|it| [fence, job].map(|f| (it, f)))
-    {
+    for use_masters in [fence, job] {
         let fleet = start(3);
         let operator = operator(&fleet.urls());
         let [_, billing] = teams(&fleet.urls());
         use_masters(&billing);
 
-        let warning = repair_under(users, &fleet, 0);
-        for words in [SKIPPED, "\"billing:", "grant the user ~quorumlock:*"] {
-            assert!(warning.contains(words), "{warning}");
-        }
-        assert!(remedy(&operator, "fences").contains("~quorumlock:*"));
-        operator.run("doctor").expect(0);
+        fleet[0].restart();
+        limit_operator(&fleet);
+        assert_repair_needs_all_keys(&operator);
 
         tell(&fleet, "ACL SETUSER operator ~quorumlock:*");
         assert_eq!(repair(&operator), "");
@@ -86,37 +72,9 @@ fn a_repair_that_skips_a_team_says_so_and_its_remedy_works() {
 
         // The team depends on the first master for the second one's repair.
         fleet[1].restart();
-        assert!(!repair(&operator).contains(SKIPPED));
+        repair(&operator);
         assert!(billing.token("idle").0 < JUMPED);
         assert_eq!(billing.job("due"), Outcome::Ran);
-    }
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_master_that_refuses_writes_for_another_team_fails_no_repair() {
-    for (setting, cause) in [
-        ("maxmemory", "out of memory"),
-        ("min-replicas-to-write", "NOREPLICAS"),
-    ] {
-        let fleet = start(3);
-        let operator = operator(&fleet.urls());
-        let [_, billing] = teams(&fleet.urls());
-        assert_eq!(billing.token("idle"), (1, false));
-        // If the third master lacked the counter, the final copy to all masters would fail.
-        tell(&fleet, "SET quorumlock:fence:billing:idle 1");
-        repair_under(RELEASED[1], &fleet, 2);
-
-        tell(&fleet, "ACL SETUSER operator ~quorumlock:*");
-        tell(&fleet[2..], &format!("CONFIG SET {setting} 1"));
-        let warning = repair(&operator);
-        for words in [SKIPPED, "master 3", cause] {
-            assert!(warning.contains(words), "{warning}");
-        }
-
-        tell(&fleet[2..], &format!("CONFIG SET {setting} 0"));
-        assert_eq!(repair(&operator), "");
-        assert!(findings(&operator, "fences").is_empty());
     }
 }
 
@@ -128,84 +86,77 @@ fn a_forbidden_command_is_not_taken_for_a_forbidden_prefix() {
     assert_eq!(billing.token("idle"), (1, false));
 
     tell(&fleet, "ACL SETUSER operator -pttl");
-    let warning = repair(&operator);
-    assert!(warning.contains(SKIPPED), "{warning}");
-    assert!(warning.contains("'pttl'"), "{warning}");
-    assert!(!warning.contains("~quorumlock:"), "{warning}");
+    let said = operator.run("masters repair");
+    assert!(said.expect(69).err.contains("'pttl'"), "{said:?}");
+    assert!(!said.err.contains("~quorumlock:"), "{said:?}");
 
     tell(&fleet, "ACL SETUSER operator +pttl");
     assert_eq!(repair(&operator), "");
 }
 
 #[test]
-fn a_job_that_is_not_copied_to_an_added_master_is_reported() {
+fn a_job_that_is_not_copied_to_an_added_master_fails_the_repair() {
     let fleet = start(2);
     let [_, billing] = teams(&fleet.urls()[..1]);
     assert_eq!(billing.job("daily"), Outcome::Ran);
 
     let operator = operator(&fleet.urls());
-    limit_operator(&fleet, RELEASED[1]);
+    limit_operator(&fleet);
     operator.run("masters admit 2").expect(0);
-    assert!(repair(&operator).contains(SKIPPED));
-    assert_eq!(findings(&operator, "fences")[0]["masters"][0], 1);
+    assert_repair_needs_all_keys(&operator);
     let [_, billing] = teams(&fleet.urls());
     assert_eq!(billing.job("due"), Outcome::Refused);
 
     tell(&fleet, "ACL SETUSER operator ~quorumlock:*");
     assert_eq!(repair(&operator), "");
-    assert!(findings(&operator, "fences").is_empty());
     assert!(fleet[1].exists("quorumlock:done:billing:daily"));
     assert_eq!(billing.job("due"), Outcome::Ran);
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_repair_is_quiet_without_another_team() {
-    for users in RELEASED {
-        let fleet = start(3);
-        let [team, billing] = teams(&fleet.urls());
-        team.token("idle");
-        team.job("daily");
-        // Neither application data nor plain locks need a repair.
-        tell(&fleet, "SET billing:data 1");
-        billing.run("run plain -- true").expect(0);
+fn a_narrow_user_repairs_masters_without_another_team() {
+    let fleet = start(3);
+    let operator = operator(&fleet.urls());
+    let [team, billing] = teams(&fleet.urls());
+    team.token("idle");
+    team.job("daily");
+    // Neither application data nor plain locks need a repair.
+    tell(&fleet, "SET billing:data 1");
+    billing.run("run plain -- true").expect(0);
 
-        let said = repair_under(users, &fleet, 0);
-        assert!(!said.contains(SKIPPED), "{said}");
-        assert!(findings(&operator(&fleet.urls()), "fences").is_empty());
-    }
+    fleet[0].restart();
+    limit_operator(&fleet);
+    assert!(!repair(&operator).contains("warning"));
+    assert!(findings(&operator, "fences").is_empty());
 }
 
 #[test]
-fn a_repair_without_restart_detection_says_what_it_skips() {
+fn a_repair_without_restart_detection_skips_no_team_either() {
     let fleet = start(3);
     let [_, billing] = teams(&fleet.urls());
     billing.with("RESTARTS", "off").token("idle");
 
     let operator = operator(&fleet.urls()).with("RESTARTS", "off");
     assert_eq!(repair(&operator), "");
-    limit_operator(&fleet, RELEASED[1]);
-    assert!(repair(&operator).contains(SKIPPED));
+    limit_operator(&fleet);
+    assert_repair_needs_all_keys(&operator);
 }
 
 #[test]
-#[ignore = "slow"]
-fn a_team_that_was_skipped_too_often_is_repaired_by_a_jump() {
+fn a_service_that_cannot_see_repairs_names_the_permission() {
     let fleet = start(3);
-    let operator = operator(&fleet.urls());
-    let [team, billing] = teams(&fleet.urls());
-    assert_eq!([&team, &billing].map(|it| it.token("idle").0), [1, 1]);
-    for master in 0..2 {
-        repair_under(RELEASED[1], &fleet, master);
-    }
+    let [team, _] = teams(&fleet.urls());
+    assert_eq!(team.token("a"), (1, false));
+    fleet[0].restart();
+    repair(&operator(&fleet.urls()));
 
-    tell(&fleet, "ACL SETUSER operator ~quorumlock:*");
-    assert!(repair(&operator).contains("with an empty prefix"));
-    assert_eq!(team.token("idle"), (2, false));
+    let mut rules = published("quorumlock");
+    rules.retain(|rule| *rule != "~quorumlock:repair");
+    let command = format!("ACL SETUSER quorumlock reset {}", rules.join(" "));
+    tell(&fleet, &command);
+    fleet[1].kill();
 
-    let said = operator.run("masters repair --prefix ''");
-    assert!(said.expect(0).err.contains("jumped"), "{said:?}");
-    assert_eq!(repair(&operator), "");
-    assert!(findings(&operator, "fences").is_empty());
-    assert!(billing.token("idle").0 > JUMPED);
+    let said = team.run("run b --fenced --wait 5s -- true");
+    assert!(said.err.contains("~quorumlock:repair"), "{said:?}");
 }
