@@ -3,7 +3,7 @@
 //! This is no part of the public API, and may change in any release. So the command depends on the
 //! library's exact version.
 
-pub use crate::config::text::{check_prefix, read_file, unquote};
+pub use crate::config::text::{check_prefix, unquote};
 pub use crate::engine::Clearance;
 #[cfg(feature = "durations")]
 pub use crate::lock::settings;

@@ -55,7 +55,7 @@ pub fn check_prefix(prefix: &[u8]) -> Result<(), ConfigError> {
 ///
 /// # Errors
 /// The file cannot be read, or is larger than [`MAX_FILE_BYTES`].
-pub fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
+pub(crate) fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?
         .take(MAX_FILE_BYTES as u64 + 1)

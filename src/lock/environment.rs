@@ -1,13 +1,12 @@
 //! Reads a builder's settings from the variables that the command and the Python package read.
-//!
-//! Invariant: all three accept and refuse the same values. `tests/environment.json` has the cases.
 
 use super::builder::Builder;
-use super::settings::{pair_identity, parse_path, parse_restarts, with_credentials_from};
-use crate::config::{ConfigError, MasterList, check_prefix, parse_duration, read_file};
+use super::settings::{
+    self, Certificates, duration, parse_path, parse_restarts, with_credentials_from,
+};
+use crate::config::{ConfigError, MasterList, check_prefix};
 use crate::error::Error;
 use std::ffi::OsStr;
-use std::time::Duration;
 
 impl Builder {
     /// Takes the settings from the variables that the command and the Python package read, so that
@@ -73,8 +72,10 @@ impl Builder {
         let list = match (listed, file) {
             (Some(list), None) => list,
             (None, Some(file)) => {
-                let list = MasterList::from_file(&file)
-                    .map_err(|error| invalid("MASTERS_FILE", &bad_masters_file(&error)))?;
+                let list = MasterList::from_file(&file).map_err(|error| {
+                    let cause = bad_masters_file(&error);
+                    Error::configuration(format!("QUORUMLOCK_MASTERS_FILE: {cause}"))
+                })?;
                 // A pipe can be read only once.
                 if self.credentials.is_none() && file.is_file() {
                     let file = std::path::absolute(&file).unwrap_or(file);
@@ -107,30 +108,25 @@ impl Builder {
     }
 
     fn with_env_tls(mut self) -> Result<Self, Error> {
-        let mut tls = std::mem::take(&mut *self.tls);
-        if let Some(authorities) = variable("TLS_CA", pem)? {
-            tls = tls.authorities(authorities);
-        }
+        let path = |name| variable(name, |value| Ok(parse_path(value)));
+        let files = [path("TLS_CA")?, path("TLS_CERT")?, path("TLS_KEY")?];
+        let files = files.each_ref().map(Option::as_deref);
+        let names = [
+            "QUORUMLOCK_TLS_CA",
+            "QUORUMLOCK_TLS_CERT",
+            "QUORUMLOCK_TLS_KEY",
+        ];
 
-        let (certificate, key) = (variable("TLS_CERT", pem)?, variable("TLS_KEY", pem)?);
-        let names = "QUORUMLOCK_TLS_CERT and QUORUMLOCK_TLS_KEY";
-        let identity = pair_identity(certificate, key, names).map_err(Error::configuration)?;
-        if let Some((certificate, key)) = identity {
-            tls = tls.identity(certificate, key);
-        }
-        Ok(self.tls(tls))
+        // A path that names no file may be a secret, set in the wrong variable.
+        let read = Certificates::read(files, names, |_| "the file".to_owned());
+
+        let tls = std::mem::take(&mut *self.tls);
+        Ok(self.tls(read.map_err(Error::configuration)?.apply(tls)))
     }
 }
 
-/// Parses the variable `QUORUMLOCK_{name}`. An empty one counts as unset.
 fn variable<T>(name: &str, parse: fn(&OsStr) -> Result<T, String>) -> Result<Option<T>, Error> {
-    let value = std::env::var_os(format!("QUORUMLOCK_{name}")).filter(|value| !value.is_empty());
-    let parsed = value.as_deref().map(parse).transpose();
-    parsed.map_err(|cause| invalid(name, &cause))
-}
-
-fn invalid(name: &str, cause: &str) -> Error {
-    Error::configuration(format!("QUORUMLOCK_{name}: {cause}"))
+    settings::variable(name, parse).map_err(Error::configuration)
 }
 
 fn master_list(value: &OsStr) -> Result<MasterList, String> {
@@ -151,18 +147,4 @@ fn prefix(value: &OsStr) -> Result<Vec<u8>, String> {
     let bytes = value.as_encoded_bytes();
     check_prefix(bytes).map_err(|error| error.to_string())?;
     Ok(bytes.to_vec())
-}
-
-fn duration(value: &OsStr) -> Result<Duration, String> {
-    parse_duration(&value.to_string_lossy()).map_err(|error| error.to_string())
-}
-
-fn pem(value: &OsStr) -> Result<String, String> {
-    // Quoting this "path" would print a private key.
-    if value.to_string_lossy().contains("-----BEGIN") {
-        return Err("give the path of a file, not its contents".to_owned());
-    }
-
-    let file = parse_path(value);
-    read_file(&file).map_err(|error| format!("cannot read {file:?}: {error}"))
 }

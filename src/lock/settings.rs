@@ -1,12 +1,32 @@
-//! The rules for single settings, which `with_env`, the command and the Python package share.
+//! Reads the `QUORUMLOCK_*` variables and the PEM files, for `with_env`, the command and Python.
 //!
-//! Each of those keeps its own precedence, and its own names in messages.
+//! Invariant: all three accept and refuse the same values. `tests/environment.json` has the cases.
 
 use super::{Builder, Restarts};
 use crate::config::credentials::Provider;
-use crate::config::{ConfigError, MasterList, unquote};
+use crate::config::{ConfigError, MasterList, Tls, parse_duration, read_file, unquote};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Parses the variable `QUORUMLOCK_{name}`. An empty one counts as unset.
+///
+/// # Errors
+/// That of `parse`, after the variable's name.
+pub fn variable<T>(
+    name: &str,
+    parse: fn(&OsStr) -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    let value = std::env::var_os(format!("QUORUMLOCK_{name}")).filter(|value| !value.is_empty());
+    let parsed = value.as_deref().map(parse).transpose();
+    parsed.map_err(|cause| format!("QUORUMLOCK_{name}: {cause}"))
+}
+
+/// # Errors
+/// As for [`parse_duration`].
+pub fn duration(value: &OsStr) -> Result<Duration, String> {
+    parse_duration(&value.to_string_lossy()).map_err(|error| error.to_string())
+}
 
 /// # Errors
 /// The text names no restart mode.
@@ -28,21 +48,66 @@ pub fn parse_path(value: &OsStr) -> PathBuf {
     }
 }
 
-/// The client's certificate and key, as PEM. The certificate's file may hold both.
-///
-/// # Errors
-/// One is missing. The message calls the two settings `names`.
-pub fn pair_identity(
-    certificate: Option<String>,
-    key: Option<String>,
-    names: &str,
-) -> Result<Option<(String, String)>, String> {
-    match (certificate, key) {
-        (None, None) => Ok(None),
-        (Some(certificate), Some(key)) => Ok(Some((certificate, key))),
-        (Some(both), None) if both.contains("PRIVATE KEY") => Ok(Some((both.clone(), both))),
-        _ => Err(format!("a client certificate needs both {names}")),
+/// The contents of the PEM files.
+pub struct Certificates {
+    /// The CA certificates.
+    pub authorities: Option<String>,
+    /// The client's certificate and its key.
+    pub identity: Option<(String, String)>,
+}
+
+impl Certificates {
+    /// Reads the files of the CA, the certificate and the key. The certificate's may hold both.
+    ///
+    /// # Errors
+    /// A file is unreadable, or the certificate or its key is missing. The message calls the
+    /// settings `names`, and a file what `show` returns.
+    pub fn read(
+        files: [Option<&Path>; 3],
+        names: [&str; 3],
+        show: fn(&Path) -> String,
+    ) -> Result<Self, String> {
+        let [authorities, certificate, key] = std::array::from_fn(|index| {
+            let pem = files[index].map(|file| read_pem(file, show)).transpose();
+            pem.map_err(|cause| format!("{}: {cause}", names[index]))
+        });
+
+        let authorities = authorities?;
+        let identity = match (certificate?, key?) {
+            (None, None) => None,
+            (Some(certificate), Some(key)) => Some((certificate, key)),
+            (Some(both), None) if both.contains("PRIVATE KEY") => Some((both.clone(), both)),
+            _ => {
+                let names = names[1..].join(" and ");
+                return Err(format!("a client certificate needs both {names}"));
+            }
+        };
+        Ok(Self {
+            authorities,
+            identity,
+        })
     }
+
+    /// Replaces those parts of `tls` for which a file was given.
+    pub fn apply(self, mut tls: Tls) -> Tls {
+        if let Some(authorities) = self.authorities {
+            tls = tls.authorities(authorities);
+        }
+        if let Some((certificate, key)) = self.identity {
+            tls = tls.identity(certificate, key);
+        }
+        tls
+    }
+}
+
+fn read_pem(file: &Path, show: fn(&Path) -> String) -> Result<String, String> {
+    read_file(file).map_err(|error| {
+        // Showing this "path" would print a private key.
+        if file.to_string_lossy().contains("-----BEGIN") {
+            return "give the path of a file, not its contents".to_owned();
+        }
+        format!("cannot read {}: {error}", show(file))
+    })
 }
 
 /// Reads the masters file again at each connect, for credentials only: a lock's masters never change.

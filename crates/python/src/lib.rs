@@ -44,7 +44,10 @@ mod _native {
         operation::{Operation, sleep},
         process::begin_exit,
         samples::{categories_warning, keep_samples, metrics, take_samples},
-        settings::{check_prefix, parse_duration, parse_masters, read_file, read_masters, unquote},
+        settings::{
+            check_prefix, parse_duration, parse_masters, parse_path, read_certificates,
+            read_masters, unquote,
+        },
     };
 
     #[cfg(windows)]

@@ -136,7 +136,7 @@ def test_no_first_call_releases_the_gil(program, urls):
         with contextlib.suppress(ValueError):
             age = datetime.timedelta()
             _native.Clearance.from_replies(("default", None, None), replies, age, True, None)
-        _native.read_file(quorumlock.__file__)
+        _native.read_certificates([_native.parse_path(quorumlock.__file__), None, None], [""] * 3)
         redlock.close()
     """
     program(code, urls, WATCH).finish()

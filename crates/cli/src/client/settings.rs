@@ -8,14 +8,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-use quorumlock::__private::settings::{pair_identity, parse_path, parse_restarts};
+use quorumlock::__private::settings::{self, Certificates, duration, parse_path, parse_restarts};
 use quorumlock::any::Locks;
 use quorumlock::config::{ConfigError, MasterList, Tls};
 use quorumlock::{MasterAddress, Restarts};
 
 use crate::args::Globals;
 use crate::output::failure::Failure;
-use crate::output::{durations, names, render};
+use crate::output::{names, render};
 
 /// The connect timeout, unless it or a longer `--timeout` is given.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,13 +37,6 @@ pub(crate) struct Settings {
     /// Files are read once, because they may be pipes.
     masters: OnceCell<Result<MasterList, Failure>>,
     addresses: OnceCell<Result<Vec<MasterAddress>, Failure>>,
-}
-
-/// The contents of the PEM files.
-pub(crate) struct Certificates {
-    pub(crate) authorities: Option<String>,
-    /// The client's certificate and key.
-    pub(crate) identity: Option<(String, String)>,
 }
 
 impl Settings {
@@ -121,24 +114,16 @@ impl Settings {
         if urls.iter().any(|url| Locks::is_postgres(url)) {
             return Err(Failure::bad_input(ONLY_RUN));
         }
-        let Certificates {
-            authorities,
-            identity,
-        } = self.certificates()?;
+        let certificates = self.certificates()?;
+        let has_files = certificates.authorities.is_some() || certificates.identity.is_some();
         let is_tls =
             |url: &String| matches!(url.split([':', '+']).next(), Some("rediss" | "valkeys"));
-        if (authorities.is_some() || identity.is_some()) && !urls.iter().any(is_tls) {
+        if has_files && !urls.iter().any(is_tls) {
             render::warn(
                 "certificates are given, but connections are plaintext: no URL begins with rediss://",
             );
         }
-        let mut tls = Tls::default();
-        if let Some(authorities) = authorities {
-            tls = tls.authorities(authorities);
-        }
-        if let Some((certificate, key)) = identity {
-            tls = tls.identity(certificate, key);
-        }
+        let tls = certificates.apply(Tls::default());
         let prefix = self.prefix().unwrap_or_default();
         Ok(urls
             .iter()
@@ -148,15 +133,16 @@ impl Settings {
 
     /// Reads the files of `--tls-ca`, `--tls-cert` and `--tls-key`.
     pub(crate) fn certificates(&self) -> Result<Certificates, Failure> {
-        let authorities = read_pem("--tls-ca", self.globals.tls_ca.as_deref())?;
-        let certificate = read_pem("--tls-cert", self.globals.tls_cert.as_deref())?;
-        let key = read_pem("--tls-key", self.globals.tls_key.as_deref())?;
-        let identity = pair_identity(certificate, key, "--tls-cert and --tls-key")
-            .map_err(Failure::bad_input)?;
-        Ok(Certificates {
-            authorities,
-            identity,
-        })
+        let globals = &self.globals;
+        let files = [&globals.tls_ca, &globals.tls_cert, &globals.tls_key].map(Option::as_deref);
+        if !cfg!(feature = "tls") && files != [None; 3] {
+            return Err(Failure::bad_input(
+                "certificates are given, but this quorumlock was built without its feature 'tls'",
+            ));
+        }
+
+        let flags = ["--tls-ca", "--tls-cert", "--tls-key"];
+        Certificates::read(files, flags, names::show_path).map_err(Failure::bad_input)
     }
 
     /// The URL of a PostgreSQL server, if that is what was given.
@@ -227,24 +213,6 @@ impl Settings {
     }
 }
 
-fn read_pem(option: &str, file: Option<&Path>) -> Result<Option<String>, Failure> {
-    let Some(file) = file else {
-        return Ok(None);
-    };
-    let cause = match quorumlock::__private::read_file(file) {
-        _ if !cfg!(feature = "tls") => {
-            "this quorumlock was built without its feature 'tls'".to_owned()
-        }
-        Ok(pem) => return Ok(Some(pem)),
-        // Quoting this "path" would print a private key.
-        Err(_) if file.to_string_lossy().contains("-----BEGIN") => {
-            "give the path of a file, not its contents".to_owned()
-        }
-        Err(error) => format!("cannot read {}: {error}", names::show_path(file)),
-    };
-    Err(Failure::bad_input(format!("{option}: {cause}")))
-}
-
 /// Fills in from variables what no flag has set.
 fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
     let path = |value: &OsStr| Ok(parse_path(value));
@@ -271,7 +239,6 @@ fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
     fill(&mut globals.tls_ca, "TLS_CA", path)?;
     fill(&mut globals.tls_cert, "TLS_CERT", path)?;
     fill(&mut globals.tls_key, "TLS_KEY", path)?;
-    let duration = |value: &OsStr| durations::parse(&value.to_string_lossy());
     fill(&mut globals.max_ttl, "MAX_TTL", duration)?;
     fill(&mut globals.next_max_ttl, "NEXT_MAX_TTL", duration)?;
     fill(&mut globals.timeout, "TIMEOUT", duration)?;
@@ -287,10 +254,8 @@ fn fill<T>(
     name: &str,
     parse: fn(&OsStr) -> Result<T, String>,
 ) -> Result<(), Failure> {
-    let name = format!("QUORUMLOCK_{name}");
-    if let (None, Some(value)) = (&setting, variable(&name)) {
-        *setting =
-            Some(parse(&value).map_err(|cause| Failure::bad_input(format!("{name}: {cause}")))?);
+    if setting.is_none() {
+        *setting = settings::variable(name, parse).map_err(Failure::bad_input)?;
     }
     Ok(())
 }

@@ -137,28 +137,23 @@ def restarts(given: str | None) -> str:
     return given
 
 
-def pem(setting: str, given: File | None) -> str | None:
-    file = _path(setting, given)
-    with _reading(setting):
-        if file and "-----BEGIN" in file:
-            raise ConfigurationError("give the path of a file, not its contents")
-        return None if file is None else _native.read_file(file)
-
-
-def identity(certificate_file: File | None, key_file: File | None) -> tuple[str, str] | None:
-    certificate, key = pem("tls_cert", certificate_file), pem("tls_key", key_file)
-    if certificate is None and key is None:
-        return None
-    if certificate is None or (key is None and "PRIVATE KEY" not in certificate):
-        raise ConfigurationError("a client certificate needs both tls_cert and tls_key")
-    return certificate, key or certificate
+def certificates(
+    ca: File | None, certificate: File | None, key: File | None
+) -> tuple[str | None, tuple[str, str] | None]:
+    """Returns the CA certificates, and the client's certificate with its key."""
+    settings = "tls_ca", "tls_cert", "tls_key"
+    files = list(map(_path, settings, (ca, certificate, key)))
+    try:
+        return _native.read_certificates(files, list(map(_label, settings)))
+    except ValueError as error:
+        raise ConfigurationError(str(error)) from None
 
 
 def _path(setting: str, given: File | None) -> str | None:
     if given is not None:
         return os.fspath(given)
     text = _variable(setting)
-    return text if text is None or os.path.exists(text) else _native.unquote(text)
+    return text and _native.parse_path(text)
 
 
 def _variable(setting: str) -> str | None:

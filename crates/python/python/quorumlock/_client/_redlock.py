@@ -93,6 +93,7 @@ class Redlock:
         tls_key: File | None = None,
     ) -> None:
         urls, credentials_file = _settings.masters(masters, masters_file)
+        authorities, identity = _settings.certificates(tls_ca, tls_cert, tls_key)
         settings = Settings(
             urls,
             credentials_file=credentials_file,
@@ -105,8 +106,8 @@ class Redlock:
             connect_timeout=_settings.duration("connect_timeout", connect_timeout),
             connection_limit=_settings.connection_limit(connection_limit, urls),
             idle_connections=_settings.idle_connections(idle_connections),
-            authorities=_settings.pem("tls_ca", tls_ca),
-            identity=_settings.identity(tls_cert, tls_key),
+            authorities=authorities,
+            identity=identity,
         )
         self._connection = Connection(settings)
 
