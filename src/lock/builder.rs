@@ -364,7 +364,7 @@ impl Builder {
         let settings = Settings {
             quorum_config,
             admission: AdmissionConfig {
-                longest_ttl: self.ttl_limit(),
+                max_ttl: self.ttl_limit(),
                 ..admission
             },
             markers: MarkerEditor::new(admission, next),
@@ -408,7 +408,7 @@ impl Builder {
     fn admission(&self, masters: usize) -> AdmissionConfig {
         AdmissionConfig {
             masters,
-            longest_ttl: stored_max_ttl(self.max_ttl.unwrap_or(DEFAULT_MAX_TTL)),
+            max_ttl: stored_max_ttl(self.max_ttl.unwrap_or(DEFAULT_MAX_TTL)),
             drift: Drift::from_ppm(self.drift_ppm),
             policy: self.restarts.policy(),
         }
@@ -419,7 +419,7 @@ impl Builder {
         let mut admission = self.admission(1);
         let mut next = self.next_max_ttl;
         if let Some(recorded) = recorded {
-            admission.longest_ttl = recorded;
+            admission.max_ttl = recorded;
             next = next.max(self.max_ttl);
         }
         MarkerEditor::new(admission, next.map(stored_max_ttl))

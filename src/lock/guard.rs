@@ -233,7 +233,7 @@ impl Guard {
         // Add the drift allowance and the timeout, up to the maximum TTL.
         let quorum_config = &core.settings.quorum_config;
         let config = &core.settings.admission;
-        let ttl = quorum_config.ttl_to_leave(span, config.drift, config.longest_ttl);
+        let ttl = quorum_config.ttl_to_leave(span, config.drift, config.max_ttl);
         self.extend_by(core.lease(ttl)?).await
     }
 }

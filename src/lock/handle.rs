@@ -237,7 +237,7 @@ impl Redlock {
 
     async fn release_by_token(&self, resources: Keys, token: &str) -> Result<Released, Error> {
         let core = self.core();
-        let max_ttl = self.core().settings.admission.longest_ttl;
+        let max_ttl = self.core().settings.admission.max_ttl;
         let claim = core.claim_by_token(core.keys_of(&resources)?, token, max_ttl)?;
         Released::of(core.release(claim).await?, core, &resources)
     }

@@ -48,18 +48,15 @@ impl Certainty {
 
         // A client that only reads need not know the maximum TTL. But a misconfigured one may have
         // marked the emptied masters, so its own value stands in for those of unread masters.
-        let own_ttl = (others.len() + 1 < config.masters).then_some(config.longest_ttl);
-        let longest_ttl = markers()
-            .map(|marker| marker.longest_ttl)
-            .chain(own_ttl)
-            .max();
-        config.longest_ttl = longest_ttl.unwrap_or(config.longest_ttl);
+        let own_ttl = (others.len() + 1 < config.masters).then_some(config.max_ttl);
+        let max_ttl = markers().map(|marker| marker.max_ttl).chain(own_ttl).max();
+        config.max_ttl = max_ttl.unwrap_or(config.max_ttl);
         let period = config.quarantine().saturating_add(age);
 
         // The editor changes only markers that have its maximum TTL.
-        config.longest_ttl = markers()
+        config.max_ttl = markers()
             .next()
-            .map_or(config.longest_ttl, |marker| marker.longest_ttl);
+            .map_or(config.max_ttl, |marker| marker.max_ttl);
         config.policy = RestartPolicy::Usual;
         let editor: MarkerEditor = MarkerEditor::new(config, None);
 
@@ -249,7 +246,7 @@ mod tests {
             state: MarkerState::Member,
             run_id: server.run_id,
             since: server.time.minus(server.uptime),
-            longest_ttl: Duration::from_secs(max_ttl),
+            max_ttl: Duration::from_secs(max_ttl),
         };
         Observation::new(server, Some(marker))
     }
@@ -259,7 +256,7 @@ mod tests {
     fn a_short_max_ttl_ends_a_quarantine_only_if_all_masters_show_it() {
         let config = AdmissionConfig {
             masters: 3,
-            longest_ttl: Duration::from_secs(60),
+            max_ttl: Duration::from_secs(60),
             drift: Drift::default(),
             policy: RestartPolicy::Usual,
         };

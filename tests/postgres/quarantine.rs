@@ -22,16 +22,16 @@ const PROMOTED: &str = "
     CREATE FUNCTION pg_last_xact_replay_timestamp() RETURNS timestamptz LANGUAGE sql
         AS $$ SELECT now() - interval '20 minutes' $$";
 
-/// An empty `longest_ttl` counts as one that is not set.
-fn url(database: &Database, longest_ttl: &str) -> String {
+/// An empty setting counts as one that is not set.
+fn url(database: &Database, max_ttl: &str) -> String {
     let url = database.url();
-    format!("{url}?options=-cquorumlock.longest_ttl%3D{longest_ttl}")
+    format!("{url}?options=-cquorumlock.longest_ttl%3D{max_ttl}")
 }
 
 /// Checks a new handle's quarantine. `processes` has the type and age of each visible process.
 async fn assert_quarantine(
     database: &Database,
-    longest_ttl: &str,
+    max_ttl: &str,
     processes: &[(&str, &str)],
     expected: Duration,
 ) {
@@ -42,7 +42,7 @@ async fn assert_quarantine(
     }
     database.sql(&sql).unwrap();
 
-    let locks = Locks::connect(url(database, longest_ttl)).await.unwrap();
+    let locks = Locks::connect(url(database, max_ttl)).await.unwrap();
     let found = list_locks(&locks).await.unwrap().quarantine;
 
     // Time passes during the check, and dates are rounded to milliseconds.

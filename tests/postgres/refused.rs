@@ -151,7 +151,7 @@ async fn a_password_that_is_missing_or_misread_ends_the_wait() {
 /// The capped TTL can never give the requested validity.
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_validity_beyond_the_longest_ttl_ends_the_wait() {
+async fn a_validity_beyond_the_max_ttl_ends_the_wait() {
     let server = Postgres::builder().setting("quorumlock.longest_ttl", "2s");
     let server = server.start().unwrap();
     let locks = Locks::connect(server.url()).await.unwrap();
@@ -165,7 +165,7 @@ async fn a_validity_beyond_the_longest_ttl_ends_the_wait() {
 /// invalid interval.
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_longest_ttl_that_is_no_time_is_refused_by_its_name() {
+async fn a_max_ttl_that_is_no_time_is_refused_by_its_name() {
     let database = Postgres::shared().database();
     for invalid in ["soon", "9999999999999999999s", "-5s"] {
         let options = format!("options=-c%20quorumlock.longest_ttl%3D{invalid}");

@@ -66,7 +66,7 @@ async fn check_quarantine(locks: &Locks, watch: Stopwatch) {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_restarted_server_gives_no_locks_for_the_longest_ttl() {
+async fn a_restarted_server_gives_no_locks_for_the_max_ttl() {
     let server = old_server().await;
     server.restart();
     let watch = Stopwatch::start();

@@ -69,7 +69,7 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A new marker's maximum TTL is chosen from old readings.
     ("Lockout", "editor.is_changing()", "false"),
     // A wrong maximum TTL is never corrected.
-    ("Lockout", "!editor.accepts(marker.longest_ttl)", "false"),
+    ("Lockout", "!editor.accepts(marker.max_ttl)", "false"),
     // A repair never succeeds.
     (
         "Procedure",

@@ -83,7 +83,7 @@ pub enum EventKind {
     /// A client detected the loss of its lock.
     Lost(TokenId, Loss),
     /// A client starts to release, and no longer considers the lock held.
-    LetsGo(TokenId),
+    Releases(TokenId),
     /// The outcome of a release.
     Released(TokenId, ReleaseOutcome),
     /// The application checked its lock before writing, and found it held.
@@ -114,9 +114,9 @@ pub enum EventKind {
     /// A client that makes only one attempt abandons its remaining jobs.
     GivesUp(u8),
     /// The fault with this index in the plan starts.
-    Struck(u8),
+    FaultBegins(u8),
     /// The fault with this index ends.
-    Mended(u8),
+    FaultEnds(u8),
 }
 
 /// A request from an attempt to a master.

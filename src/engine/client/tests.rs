@@ -49,7 +49,7 @@ impl Fixture {
         let masters = groups.len();
         let admission = AdmissionConfig {
             masters,
-            longest_ttl: TTL,
+            max_ttl: TTL,
             drift: Drift::default(),
             policy: RestartPolicy::Off,
         };

@@ -35,7 +35,7 @@ impl Voter {
         match self.verdict {
             Verdict::Counts | Verdict::Unwatched => true,
             Verdict::QuarantinedUntil(end) => end <= now,
-            Verdict::Undecided { .. } | Verdict::Away | Verdict::Spoilt(_) => false,
+            Verdict::Undecided { .. } | Verdict::Away | Verdict::BadMarker(_) => false,
         }
     }
 
@@ -81,7 +81,7 @@ impl Voter {
                     ),
                 )
             }
-            Verdict::Spoilt(InvalidMarker::OtherTtl(other)) => {
+            Verdict::BadMarker(InvalidMarker::OtherTtl(other)) => {
                 let own = self.max_ttl;
                 (
                     FaultKind::BadMarker,
@@ -90,7 +90,7 @@ impl Voter {
                     ),
                 )
             }
-            Verdict::Spoilt(InvalidMarker::Text) => {
+            Verdict::BadMarker(InvalidMarker::Text) => {
                 let detail = "the key quorumlock:member holds an invalid value";
                 let fault = Fault::with_detail(FaultKind::BadMarker, detail);
                 return Err(fault.because(Reason::MalformedMarker));

@@ -235,13 +235,13 @@ impl Core {
 
     /// The requested TTL, or the default.
     pub(crate) fn ttl(&self, asked: Option<Duration>) -> Duration {
-        asked.unwrap_or(DEFAULT_TTL.min(self.settings.admission.longest_ttl))
+        asked.unwrap_or(DEFAULT_TTL.min(self.settings.admission.max_ttl))
     }
 
     /// Validates a TTL (R28).
     pub(crate) fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let config = &self.settings.admission;
-        Lease::new(ttl, config.drift, config.longest_ttl).map_err(Error::bad_input)
+        Lease::new(ttl, config.drift, config.max_ttl).map_err(Error::bad_input)
     }
 }
 

@@ -62,7 +62,7 @@ impl Membership {
                 left: until.map(|end| now.until(end)),
             },
             Verdict::Away => Self::Unknown,
-            Verdict::Spoilt(_) => Self::BadMarker,
+            Verdict::BadMarker(_) => Self::BadMarker,
         }
     }
 }

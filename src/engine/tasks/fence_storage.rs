@@ -155,7 +155,7 @@ impl Repairs {
 
         // An attempt that began earlier may fail if it loses its counter between its two rounds.
         // That is safe, but a pause of two timeouts spares it.
-        let max_ttl = self.engine.core.settings.markers.config().longest_ttl;
+        let max_ttl = self.engine.core.settings.markers.config().max_ttl;
         tokio::time::sleep(max_ttl.min(2 * MAX_TIMEOUT)).await;
 
         self.clear_counters(master, |_| true).await

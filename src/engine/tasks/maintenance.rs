@@ -109,7 +109,7 @@ impl Maintenance {
         Diagnosis {
             membership: Membership::of(voter.verdict, now),
             fault: voter.check(now).err().or(voter.fault),
-            max_ttl: stored.map(|marker| marker.longest_ttl),
+            max_ttl: stored.map(|marker| marker.max_ttl),
             was_admitted: stored.is_some_and(|marker| marker.state == MarkerState::Member),
             replicated: snapshot.is_some_and(|snapshot| snapshot.report.replicated),
             records_links: self
@@ -225,7 +225,7 @@ impl Maintenance {
     async fn diagnose_as_recorded(&self, seen: &[Diagnosis]) -> Vec<Diagnosis> {
         let recorded = || seen.iter().filter_map(|diagnosis| diagnosis.max_ttl);
         let mut config = self.engine.core.settings.markers.config();
-        config.longest_ttl = recorded().max().unwrap_or(config.longest_ttl);
+        config.max_ttl = recorded().max().unwrap_or(config.max_ttl);
 
         // It also accepts the shortest, which an earlier admission may have left on some masters.
         let editor = MarkerEditor::new(config, recorded().min());

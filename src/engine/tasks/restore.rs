@@ -213,7 +213,7 @@ impl Run<'_> {
         });
 
         let mut readings = Readings::new(engine.quorum_config.masters, self.keys.len());
-        readings.max_ttl = engine.core.settings.markers.config().longest_ttl;
+        readings.max_ttl = engine.core.settings.markers.config().max_ttl;
         let mut deadline = self.deadline;
         while let Some((master, result)) = replies.next(deadline).await {
             restorer.admission.handle_checked(master, &result);

@@ -135,7 +135,7 @@ impl Snapshot {
 
     /// The maximum TTL in a valid marker.
     pub(crate) fn max_ttl(&self) -> Option<Duration> {
-        Some(self.observation().marker?.longest_ttl)
+        Some(self.observation().marker?.max_ttl)
     }
 
     /// Whether this process has run a flush, at a time that it does not report.
@@ -174,7 +174,7 @@ impl Snapshot {
     pub(crate) fn with_max_ttl(&self, max_ttl: Duration) -> Option<Self> {
         let mut changed = self.clone();
         changed.stored[0] = Marker {
-            longest_ttl: max_ttl,
+            max_ttl,
             ..self.observation().marker?
         }
         .to_string()

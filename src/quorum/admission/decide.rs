@@ -24,7 +24,7 @@ impl<R: Rules> Admission<R> {
             Known::Unread => Some(Write::Look),
             Known::Inherited => Some(Write::Quarantine),
             Known::Fresh if self.may_commit(now) => Some(Write::Commit),
-            Known::Spoilt(_) | Known::Fresh | Known::Member(_) => self.reread(&view),
+            Known::BadMarker(_) | Known::Fresh | Known::Member(_) => self.reread(&view),
             Known::Missing | Known::Seen(_) => self
                 .reread(&view)
                 .or_else(|| self.operation_for_missing(&view, now)),
@@ -68,7 +68,7 @@ impl<R: Rules> Admission<R> {
         let mut disagreeing = 0;
         let mut other = None;
         for master in &self.masters {
-            if let Known::Spoilt(why @ InvalidMarker::OtherTtl(_)) = master.view.known {
+            if let Known::BadMarker(why @ InvalidMarker::OtherTtl(_)) = master.view.known {
                 disagreeing += 1;
                 other = Some(why);
             }
@@ -125,9 +125,11 @@ impl<R: Rules> Admission<R> {
             Known::Unreadable | Known::Fresh => true,
             Known::Seen(due) => R::AGED_SEEN_COUNTS && now >= due,
             Known::Member(from) => now >= from,
-            Known::Away | Known::Unread | Known::Spoilt(_) | Known::Missing | Known::Inherited => {
-                false
-            }
+            Known::Away
+            | Known::Unread
+            | Known::BadMarker(_)
+            | Known::Missing
+            | Known::Inherited => false,
         };
         let ready = self.masters.iter().filter(|m| is_ready(&m.view));
         ready.count() >= self.config.quorum()
@@ -140,7 +142,7 @@ impl<R: Rules> Admission<R> {
             Known::Away
             | Known::Unread
             | Known::Unreadable
-            | Known::Spoilt(_)
+            | Known::BadMarker(_)
             | Known::Missing
             | Known::Fresh
             | Known::Inherited

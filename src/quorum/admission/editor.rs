@@ -78,9 +78,9 @@ pub struct MarkerEditor<R: Rules = Full> {
 impl<R: Rules> MarkerEditor<R> {
     /// Creates an editor that also accepts markers with `next_max_ttl`.
     pub fn new(mut config: AdmissionConfig, next_max_ttl: Option<Duration>) -> Self {
-        let current = config.longest_ttl;
+        let current = config.max_ttl;
         let next = next_max_ttl.unwrap_or(current);
-        config.longest_ttl = if R::QUARANTINE_COVERS_BOTH_TTLS {
+        config.max_ttl = if R::QUARANTINE_COVERS_BOTH_TTLS {
             current.max(next)
         } else {
             next
@@ -114,7 +114,7 @@ impl<R: Rules> MarkerEditor<R> {
         let mut marker = seen.marker?;
 
         // The machine must see another maximum TTL as it is, to report the conflict.
-        if !self.accepts(marker.longest_ttl) {
+        if !self.accepts(marker.max_ttl) {
             return Some(marker);
         }
 
@@ -127,7 +127,7 @@ impl<R: Rules> MarkerEditor<R> {
         }
 
         // The machine knows only one of the accepted values.
-        marker.longest_ttl = self.config.longest_ttl;
+        marker.max_ttl = self.config.max_ttl;
         Some(marker)
     }
 
@@ -136,7 +136,7 @@ impl<R: Rules> MarkerEditor<R> {
         let marker = self.interpret(seen, remembered)?;
         let admits = marker.state == MarkerState::Member
             && marker.run_id == seen.server.run_id
-            && self.accepts(marker.longest_ttl);
+            && self.accepts(marker.max_ttl);
         seen.marker.filter(|_| admits)
     }
 
@@ -216,9 +216,9 @@ impl<R: Rules> MarkerEditor<R> {
         // `current` has the machine's maximum TTL, which during a change may not be the stored one.
         let stored_ttl = seen
             .marker
-            .map(|stored| stored.longest_ttl)
+            .map(|stored| stored.max_ttl)
             .filter(|ttl| self.accepts(*ttl));
-        marker.longest_ttl = stored_ttl.unwrap_or_else(|| self.prevailing_ttl(remembered));
+        marker.max_ttl = stored_ttl.unwrap_or_else(|| self.prevailing_ttl(remembered));
         Some(marker)
     }
 
@@ -230,10 +230,7 @@ impl<R: Rules> MarkerEditor<R> {
             .filter(|marker| marker.state == MarkerState::Member)?;
 
         // The age has whole seconds, and includes a handshake that may have stalled (A7).
-        let margin = self
-            .config
-            .longest_ttl
-            .saturating_add(Duration::from_secs(1));
+        let margin = self.config.max_ttl.saturating_add(Duration::from_secs(1));
         let led_for = seen.group?.link_age?.saturating_sub(margin);
 
         // A new admission must differ from the previous one.
@@ -254,7 +251,7 @@ impl<R: Rules> MarkerEditor<R> {
     fn prevailing_ttl(&self, remembered: &[Option<Marker>]) -> Duration {
         let [current, next] = self.accepted;
         let mut markers = remembered.iter().flatten();
-        match markers.any(|marker| marker.longest_ttl == next) {
+        match markers.any(|marker| marker.max_ttl == next) {
             true => next,
             false => current,
         }

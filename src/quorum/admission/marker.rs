@@ -145,7 +145,7 @@ pub struct Marker {
     /// The server time since which the process has lost no data.
     pub since: ServerTime,
     /// The deployment's maximum TTL, in whole milliseconds.
-    pub longest_ttl: Duration,
+    pub max_ttl: Duration,
 }
 
 impl Marker {
@@ -177,7 +177,7 @@ impl Marker {
             state,
             run_id: run_id.parse()?,
             since: ServerTime::from_millis(number(since)?),
-            longest_ttl: Duration::from_millis(number(ttl)?),
+            max_ttl: Duration::from_millis(number(ttl)?),
         })
     }
 }
@@ -187,7 +187,7 @@ impl fmt::Display for Marker {
         let state = self.state.as_str();
         let run_id = self.run_id;
         let since = self.since.as_millis();
-        let ttl = self.longest_ttl.as_millis();
+        let ttl = self.max_ttl.as_millis();
         write!(f, "{state} {run_id} {since} {ttl}")
     }
 }
@@ -240,7 +240,7 @@ mod tests {
                 state,
                 run_id: RUN.parse().unwrap(),
                 since: ServerTime::from_millis(1_764_600_000_123),
-                longest_ttl: Duration::from_secs(60),
+                max_ttl: Duration::from_secs(60),
             };
             let text = marker.to_string();
             assert_eq!(

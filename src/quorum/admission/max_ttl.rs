@@ -33,14 +33,14 @@ pub(crate) struct TtlEvidence {
 impl TtlEvidence {
     pub(crate) fn confirmed_max_ttl(&self) -> Option<Duration> {
         let counts = |marker: &Marker| marker.state == MarkerState::Member && !self.unconfirmed;
-        Some(self.seen.marker.filter(counts)?.longest_ttl)
+        Some(self.seen.marker.filter(counts)?.max_ttl)
     }
 }
 
 impl<R: Rules> Admission<R> {
     /// Whether every master has answered, and none with another maximum TTL.
     pub(crate) fn is_unanimous(&self) -> bool {
-        let agrees = |known| !matches!(known, Known::Away | Known::Unread | Known::Spoilt(_));
+        let agrees = |known| !matches!(known, Known::Away | Known::Unread | Known::BadMarker(_));
         self.masters.iter().all(|master| agrees(master.view.known))
     }
 }
@@ -75,7 +75,7 @@ impl<R: Rules> MarkerEditor<R> {
             answered
                 .iter()
                 .filter_map(|evidence| evidence.seen.live_marker())
-                .any(|marker| marker.longest_ttl == ttl)
+                .any(|marker| marker.max_ttl == ttl)
         };
 
         // A live marker decides. Any other shows the change only if no live one has the current
@@ -85,7 +85,7 @@ impl<R: Rules> MarkerEditor<R> {
             .map(|evidence| evidence.seen.marker)
             .chain(remembered.iter().copied())
             .flatten();
-        if is_live(next) || !is_live(current) && earlier.any(|marker| marker.longest_ttl == next) {
+        if is_live(next) || !is_live(current) && earlier.any(|marker| marker.max_ttl == next) {
             return Some(next);
         }
 

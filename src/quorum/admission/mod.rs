@@ -101,7 +101,7 @@ pub enum Verdict {
     /// It is not connected.
     Away,
     /// Its marker is invalid or has another maximum TTL, which an operator must fix.
-    Spoilt(InvalidMarker),
+    BadMarker(InvalidMarker),
 }
 
 impl Verdict {
@@ -114,7 +114,7 @@ impl Verdict {
         let from = |verdict| match verdict {
             Self::Counts | Self::Unwatched => Some(now),
             Self::QuarantinedUntil(end) | Self::Undecided { until: Some(end) } => Some(end),
-            Self::Undecided { until: None } | Self::Away | Self::Spoilt(_) => None,
+            Self::Undecided { until: None } | Self::Away | Self::BadMarker(_) => None,
         };
         let mut all: Vec<Moment> = masters.into_iter().filter_map(from).collect();
         all.sort_unstable();
@@ -190,7 +190,7 @@ impl<R: Rules> Admission<R> {
     /// Records that the master's marker is invalid.
     pub fn handle_invalid_marker(&mut self, master: usize, why: InvalidMarker) {
         let current = !self.is_overtaken(master);
-        self.replace(master, Known::Spoilt(why));
+        self.replace(master, Known::BadMarker(why));
         self.set_current(master, current);
     }
 
@@ -270,13 +270,13 @@ impl<R: Rules> Admission<R> {
         if self.view(master).is_missing()
             && let Some(why) = self.disputed_ttl()
         {
-            return Verdict::Spoilt(why);
+            return Verdict::BadMarker(why);
         }
 
         match self.view(master).known {
             Known::Away => Verdict::Away,
             Known::Unreadable => Verdict::Unwatched,
-            Known::Spoilt(why) => Verdict::Spoilt(why),
+            Known::BadMarker(why) => Verdict::BadMarker(why),
             Known::Member(from) if now >= from => Verdict::Counts,
             Known::Member(from) => Verdict::QuarantinedUntil(from),
             Known::Seen(due) if now < due => Verdict::Undecided { until: Some(due) },
@@ -321,7 +321,7 @@ impl<R: Rules> Admission<R> {
                 Known::Away
                 | Known::Unread
                 | Known::Unreadable
-                | Known::Spoilt(_)
+                | Known::BadMarker(_)
                 | Known::Missing
                 | Known::Fresh
                 | Known::Inherited => {}
@@ -343,7 +343,7 @@ impl<R: Rules> Admission<R> {
             Verdict::QuarantinedUntil(_)
             | Verdict::Undecided { .. }
             | Verdict::Away
-            | Verdict::Spoilt(_) => false,
+            | Verdict::BadMarker(_) => false,
         }
     }
 
@@ -351,7 +351,7 @@ impl<R: Rules> Admission<R> {
         if let Some(entry) = self.masters.get_mut(master) {
             let run_id = match known {
                 Known::Away | Known::Unread | Known::Unreadable => None,
-                Known::Spoilt(_)
+                Known::BadMarker(_)
                 | Known::Missing
                 | Known::Seen(_)
                 | Known::Fresh

@@ -67,7 +67,7 @@ pub struct AdmissionConfig {
     /// How many masters are configured.
     pub masters: usize,
     /// The maximum TTL in whole milliseconds, which all clients must agree on.
-    pub longest_ttl: Duration,
+    pub max_ttl: Duration,
     /// The allowance for clock drift.
     pub drift: Drift,
     /// How restarted masters are treated.
@@ -82,8 +82,8 @@ impl AdmissionConfig {
 
     /// The quarantine period: the maximum TTL plus drift.
     pub fn quarantine(&self) -> Duration {
-        let drift = self.drift.of(self.longest_ttl);
-        self.longest_ttl.saturating_add(drift)
+        let drift = self.drift.of(self.max_ttl);
+        self.max_ttl.saturating_add(drift)
     }
 
     /// How many masters must reply before a deployment can be treated as new.

@@ -20,7 +20,7 @@ const NOW: Moment = Moment::from_nanos(5_000_000_000_000);
 fn config(masters: usize, policy: RestartPolicy) -> AdmissionConfig {
     AdmissionConfig {
         masters,
-        longest_ttl: T,
+        max_ttl: T,
         drift: Drift::default(),
         policy,
     }
@@ -42,7 +42,7 @@ fn member(run_id: &str, since: ServerTime) -> Marker {
         state: MarkerState::Member,
         run_id: run_id.parse().unwrap(),
         since,
-        longest_ttl: T,
+        max_ttl: T,
     }
 }
 
@@ -58,7 +58,7 @@ fn inherited() -> Option<Marker> {
 
 fn with_another_max_ttl() -> Option<Marker> {
     Some(Marker {
-        longest_ttl: T / 2,
+        max_ttl: T / 2,
         ..member("now", ServerTime::ZERO)
     })
 }
@@ -224,7 +224,7 @@ fn an_old_empty_server_is_quarantined_if_any_other_master_may_have_a_lock() {
     let order = Order {
         write: Write::Quarantine,
         run_id: Some(empty.server.run_id),
-        longest_ttl: T,
+        max_ttl: T,
         quarantine: QUARANTINE,
     };
 
@@ -311,14 +311,14 @@ fn a_forbidden_marker_disables_detection_only_for_that_master() {
 fn an_unusable_marker_is_reported_and_its_ttl_is_not_contradicted() {
     let other = Duration::from_secs(1);
     let theirs = Marker {
-        longest_ttl: other,
+        max_ttl: other,
         ..member("now", ServerTime::ZERO)
     };
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![Some(theirs), None, None]);
     assert_eq!(fixture.settle(NOW), []);
     assert_eq!(
         fixture.admission.verdict(0, NOW),
-        Verdict::Spoilt(InvalidMarker::OtherTtl(other))
+        Verdict::BadMarker(InvalidMarker::OtherTtl(other))
     );
     assert_eq!(fixture.servers[0].1, Some(theirs));
     fixture
@@ -330,7 +330,7 @@ fn an_unusable_marker_is_reported_and_its_ttl_is_not_contradicted() {
     );
     assert_eq!(
         fixture.admission.verdict(0, NOW),
-        Verdict::Spoilt(InvalidMarker::Text)
+        Verdict::BadMarker(InvalidMarker::Text)
     );
 }
 
@@ -346,7 +346,7 @@ fn an_empty_master_waits_only_if_at_least_half_of_the_markers_have_another_max_t
         (0..markers.len()).for_each(|master| fixture.read(master));
         assert_eq!(fixture.next_write(0).is_none(), is_disputed);
 
-        let conflict = Verdict::Spoilt(InvalidMarker::OtherTtl(T / 2));
+        let conflict = Verdict::BadMarker(InvalidMarker::OtherTtl(T / 2));
         assert_eq!(fixture.admission.verdict(0, NOW) == conflict, is_disputed);
         assert_eq!(fixture.admission.verdict(2, NOW), Verdict::Counts);
         assert_eq!(fixture.votes(NOW), [0; 0]);
@@ -455,7 +455,7 @@ fn a_max_ttl_longer_than_the_time_since_1970_does_not_quarantine_a_new_deploymen
     let century = Duration::from_secs(100 * 365 * 24 * 60 * 60);
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 3]);
     fixture.admission = Admission::new(AdmissionConfig {
-        longest_ttl: century,
+        max_ttl: century,
         ..config(3, RestartPolicy::Usual)
     });
     for master in 0..3 {
@@ -489,7 +489,7 @@ fn a_manual_admission_does_not_vouch_for_fencing_counters() {
         assert_eq!(fixture.votes(NOW), [0]);
     };
     let under_another_ttl = |since| Marker {
-        longest_ttl: Duration::from_secs(1),
+        max_ttl: Duration::from_secs(1),
         ..member("now", since)
     };
     let (old, young) = (server.time.minus(QUARANTINE), server.time.minus(T));

@@ -27,7 +27,7 @@ pub enum Known {
     /// INFO, TIME, scripts or the marker are forbidden there: admission is off for it.
     Unreadable,
     /// The marker is invalid or has another maximum TTL.
-    Spoilt(InvalidMarker),
+    BadMarker(InvalidMarker),
     /// No marker, or one from an earlier process that was never admitted.
     Missing,
     /// A *seen* marker, which can be admitted from this moment on; [`Moment::ZERO`] if already.
@@ -91,7 +91,7 @@ impl View {
     pub(super) fn has_answered(&self) -> bool {
         match self.known {
             Known::Away | Known::Unread | Known::Unreadable => false,
-            Known::Spoilt(_)
+            Known::BadMarker(_)
             | Known::Missing
             | Known::Seen(_)
             | Known::Fresh
@@ -107,7 +107,7 @@ impl View {
             Known::Away
             | Known::Unread
             | Known::Unreadable
-            | Known::Spoilt(_)
+            | Known::BadMarker(_)
             | Known::Fresh
             | Known::Inherited
             | Known::Member(_) => false,
@@ -117,7 +117,7 @@ impl View {
     /// Whether it shows that the deployment is not new. An invalid marker counts, to be safe.
     pub(super) fn shows_a_member(&self) -> bool {
         match self.known {
-            Known::Spoilt(_) | Known::Inherited | Known::Member(_) => true,
+            Known::BadMarker(_) | Known::Inherited | Known::Member(_) => true,
             Known::Away
             | Known::Unread
             | Known::Unreadable
@@ -132,7 +132,7 @@ impl View {
         match self.known {
             Known::Unread => true,
             Known::Away | Known::Unreadable => false,
-            Known::Spoilt(_)
+            Known::BadMarker(_)
             | Known::Missing
             | Known::Seen(_)
             | Known::Fresh
@@ -148,7 +148,7 @@ impl View {
             Known::Away
             | Known::Unread
             | Known::Unreadable
-            | Known::Spoilt(_)
+            | Known::BadMarker(_)
             | Known::Missing
             | Known::Fresh
             | Known::Inherited => None,
@@ -162,8 +162,8 @@ impl Known {
         let Some(marker) = reading.marker else {
             return Self::Missing;
         };
-        if marker.longest_ttl != config.longest_ttl {
-            return Self::Spoilt(InvalidMarker::OtherTtl(marker.longest_ttl));
+        if marker.max_ttl != config.max_ttl {
+            return Self::BadMarker(InvalidMarker::OtherTtl(marker.max_ttl));
         }
         let own = marker.run_id == reading.server.run_id;
         match marker.state {

@@ -73,7 +73,7 @@ impl Judgement {
             state: MarkerState::Member,
             run_id: self.process.run_id,
             since: ServerTime::LONG_AGO,
-            longest_ttl: Duration::ZERO,
+            max_ttl: Duration::ZERO,
         });
         (is_waiting || marker.run_id != process.run_id).then_some(marker)
     }

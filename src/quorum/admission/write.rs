@@ -78,7 +78,7 @@ pub struct Order {
     /// The process that must be running; `None` for reads and manual admissions.
     pub run_id: Option<RunId>,
     /// The maximum TTL.
-    pub longest_ttl: Duration,
+    pub max_ttl: Duration,
     /// The quarantine period: the maximum TTL plus drift.
     pub quarantine: Duration,
 }
@@ -101,7 +101,7 @@ impl Order {
         Self {
             write,
             run_id,
-            longest_ttl: config.longest_ttl,
+            max_ttl: config.max_ttl,
             quarantine: config.quarantine(),
         }
     }
@@ -126,7 +126,7 @@ impl Order {
         }
 
         // The clients' settings conflict. The marker stays, so that its reading reports that.
-        if current.is_some_and(|marker| marker.longest_ttl != self.longest_ttl) {
+        if current.is_some_and(|marker| marker.max_ttl != self.max_ttl) {
             return current;
         }
 
@@ -208,7 +208,7 @@ impl Order {
             state,
             run_id: server.run_id,
             since,
-            longest_ttl: self.longest_ttl,
+            max_ttl: self.max_ttl,
         }
     }
 }

@@ -59,7 +59,7 @@ pub(super) fn inspect_markers(world: &World<'_>) {
     let history = &mut *world.history.borrow_mut();
     for (master, _) in world.masters() {
         if let Some((marker, changed)) = world.marker(master).zip(history.changed_max_ttl)
-            && marker.longest_ttl != span(changed)
+            && marker.max_ttl != span(changed)
         {
             history.changed_max_ttl = None;
             history.fail(

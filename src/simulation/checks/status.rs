@@ -163,7 +163,7 @@ fn is_past_quarantine(world: &World<'_>, master: usize, moment: Millis) -> bool 
     let reply = world.server_of(master).call(&[b"TIME".into()]).unwrap();
     let then = server_time(&reply).unwrap().minus(span(now() - moment));
     // The timeout covers the drift allowance and the round trip in which a client read the marker.
-    let quarantine = |marker: &Marker| marker.longest_ttl + span(TIMEOUT);
+    let quarantine = |marker: &Marker| marker.max_ttl + span(TIMEOUT);
     world
         .marker(master)
         .is_some_and(|it| it.since.plus(quarantine(&it)) <= then)

@@ -137,7 +137,7 @@ async fn case_29_the_validity_of_the_shortest_locks_never_exceeds_the_ttl() {
 
 /// The longest supported TTL, a hundred years, works if `max_ttl` allows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_29_the_longest_ttl_of_all_works_on_a_real_server() {
+async fn case_29_the_max_ttl_of_all_works_on_a_real_server() {
     let fleet = Fleet::start(1);
     let builder = patient().masters(fleet.urls());
     let redlock = builder.max_ttl(Duration::MAX).connect().await.unwrap();

@@ -116,7 +116,7 @@ async fn r25_a_master_that_forbids_to_look_counts_and_is_shown_unwatched() {
 
 /// A different maximum TTL or an invalid marker is a configuration error that names the cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_another_longest_ttl_is_a_bad_configuration() {
+async fn r25_another_max_ttl_is_a_bad_configuration() {
     let fleet = Fleet::start(3);
     let first = connect_with(settings(fleet.urls(), secs(60))).await;
     first

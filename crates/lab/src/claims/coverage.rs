@@ -16,7 +16,7 @@ pub(super) fn all_faults_injected(plan: &Plan, history: &History) -> bool {
     faults.all(|(index, fault)| {
         let mut events = history.events.iter();
         matches!(fault.when, Trigger::Chance(_))
-            || events.any(|event| event.what == EventKind::Struck(index))
+            || events.any(|event| event.what == EventKind::FaultBegins(index))
     })
 }
 
@@ -77,7 +77,7 @@ impl Coverage {
                     self.contend(findings, now);
                 }
                 EventKind::Lost(token, _) => self.end_hold(token, false),
-                EventKind::LetsGo(token) => self.end_hold(token, true),
+                EventKind::Releases(token) => self.end_hold(token, true),
                 EventKind::Done(message, Effect::Foreign)
                     if matches!(
                         message.kind,
@@ -93,7 +93,7 @@ impl Coverage {
                 EventKind::Finished(client) | EventKind::GivesUp(client) => {
                     self.wants[usize::from(client)] = false;
                 }
-                EventKind::Struck(fault) => {
+                EventKind::FaultBegins(fault) => {
                     findings.mark_tested(Claim::Progress);
                     if let FaultKind::Crash(client) = plan.faults[usize::from(fault)].kind {
                         self.note_crash(client);
@@ -106,7 +106,7 @@ impl Coverage {
                 | EventKind::Wins(_)
                 | EventKind::Released(..)
                 | EventKind::Checks(_)
-                | EventKind::Mended(_) => {}
+                | EventKind::FaultEnds(_) => {}
             }
         }
     }

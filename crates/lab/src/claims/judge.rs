@@ -123,7 +123,7 @@ impl Judge {
                         findings.mark_broken(Claim::Kept, at, None);
                     }
                 }
-                EventKind::LetsGo(token) => self.release_hold(token),
+                EventKind::Releases(token) => self.release_hold(token),
                 EventKind::Done(_, Effect::ToAnother(_)) => {
                     findings.mark_broken(Claim::OwnKeysOnly, at, None);
                 }
@@ -140,7 +140,7 @@ impl Judge {
                 EventKind::Finished(client) | EventKind::GivesUp(client) => {
                     self.progress.note_end(client)
                 }
-                EventKind::Struck(fault) => {
+                EventKind::FaultBegins(fault) => {
                     let kind = plan.faults[usize::from(fault)].kind;
                     self.note_fault_start(plan, kind, event.at);
                 }
@@ -156,7 +156,7 @@ impl Judge {
                 | EventKind::Wins(_)
                 | EventKind::Released(..)
                 | EventKind::Checks(_)
-                | EventKind::Mended(_) => {}
+                | EventKind::FaultEnds(_) => {}
             }
         }
         self.judge_whole(plan, history, &mut findings);
@@ -462,7 +462,7 @@ fn is_progress(what: &EventKind) -> bool {
         what,
         EventKind::Holds { .. }
             | EventKind::Lost(..)
-            | EventKind::LetsGo(_)
+            | EventKind::Releases(_)
             | EventKind::Looked { .. }
             | EventKind::Charged { .. }
             | EventKind::Finished(_)

@@ -64,7 +64,7 @@ fn last_write(plan: &Plan, history: &History, client: u8) -> Option<Time> {
     for event in &history.events {
         let is_end = match event.what {
             EventKind::Finished(of) | EventKind::GivesUp(of) => of == client,
-            EventKind::Struck(fault) => match plan.faults[usize::from(fault)].kind {
+            EventKind::FaultBegins(fault) => match plan.faults[usize::from(fault)].kind {
                 FaultKind::DelayWrites(of, by) if of == client => {
                     delay = delay.max(by);
                     false
@@ -88,7 +88,7 @@ pub(crate) fn played_out(plan: &Plan, history: &History) -> Time {
     };
     let ends = (0_u8..).zip(&plan.faults).filter_map(|(index, fault)| {
         let began =
-            first(&|what| what == EventKind::Struck(index)).or_else(|| match fault.when {
+            first(&|what| what == EventKind::FaultBegins(index)).or_else(|| match fault.when {
                 Trigger::At(time) => Some(time),
                 when => Some(when.time_in(history)?.max(history.ended)),
             })?;

@@ -97,7 +97,7 @@ impl Orphans {
             match event.what {
                 EventKind::Refused(token, _) => self.endings.push((token, event.at, End::Refused)),
                 EventKind::Lost(token, _) => self.endings.push((token, event.at, End::Lost)),
-                EventKind::LetsGo(token) => self.endings.push((token, event.at, End::Released)),
+                EventKind::Releases(token) => self.endings.push((token, event.at, End::Released)),
                 EventKind::Sent(message) if message.kind == RequestKind::Release => {
                     let mut endings = self.endings.iter_mut().rev();
                     let lost = endings.find(|(token, ..)| *token == message.token);

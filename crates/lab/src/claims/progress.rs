@@ -82,7 +82,7 @@ pub(super) fn judge_first_use(
         return;
     };
     let deadline = first_attempt.plus(plan.setting.max_ttl / 2);
-    let first_fault = first(|what| matches!(what, EventKind::Struck(_)));
+    let first_fault = first(|what| matches!(what, EventKind::FaultBegins(_)));
     let held = first(|what| matches!(what, EventKind::Holds { .. }));
     if first_fault.is_some_and(|(_, began)| began < deadline) {
         return;

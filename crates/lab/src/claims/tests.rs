@@ -45,7 +45,7 @@ fn judge(
     history_events: &[(u64, EventKind)],
 ) -> Verdict {
     let injected = (0..).zip(faults);
-    let injected = injected.map(|(index, (at, _))| (*at, EventKind::Struck(index)));
+    let injected = injected.map(|(index, (at, _))| (*at, EventKind::FaultBegins(index)));
     let mut events: Vec<(u64, EventKind)> =
         history_events.iter().copied().chain(injected).collect();
     events.sort_by_key(|(at, _)| *at);
@@ -303,7 +303,7 @@ fn an_extension_during_the_release_does_not_revive_the_hold() {
         fence: 0,
     };
     for (end, overlaps) in [
-        (EventKind::LetsGo(A), false),
+        (EventKind::Releases(A), false),
         (EventKind::Lost(A, Loss::Expired), true),
     ] {
         let history = [

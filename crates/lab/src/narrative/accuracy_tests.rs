@@ -125,7 +125,7 @@ const RULES: &[Rule] = &[
     ("releases it before", |clause| {
         let mut later = clause.history.events[clause.step.events[0]..].iter();
         let next = later.find_map(|event| match event.what {
-            EventKind::LetsGo(token) if token == clause.token() => Some(true),
+            EventKind::Releases(token) if token == clause.token() => Some(true),
             EventKind::Lost(token, _) if token == clause.token() => Some(false),
             _ => None,
         });
@@ -133,7 +133,7 @@ const RULES: &[Rule] = &[
     }),
     ("By its own clock", |clause| {
         let before = clause.history.events[clause.step.events[0] - 1];
-        matches!(before.what, EventKind::Struck(_))
+        matches!(before.what, EventKind::FaultBegins(_))
     }),
     ("too many masters no longer have", key_was_missed),
     ("delete the key", deletes_took_effect),
@@ -240,7 +240,7 @@ fn keys_met_are(clause: &Clause<'_>, age: Age) -> bool {
 fn cut_links_carry_nothing(clause: &Clause<'_>) -> bool {
     let faults = clause.narrative.troubles.iter();
     let own =
-        faults.filter(|fault| clause.has_event(|what| what == EventKind::Struck(fault.fault)));
+        faults.filter(|fault| clause.has_event(|what| what == EventKind::FaultBegins(fault.fault)));
     let until = own.map(|fault| fault.until).min().unwrap();
 
     // "a and b are cut off from M1, and c is cut off from M2": each subject ends the part before.

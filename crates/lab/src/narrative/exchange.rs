@@ -130,7 +130,7 @@ impl Exchanges {
                 exchange.until = holder.filter(|_| is_cause).map(|_| until);
                 is_cause.then_some(cause)
             }
-            EventKind::Struck(fault) => {
+            EventKind::FaultBegins(fault) => {
                 let kind = kind_of(plan, fault);
                 if let Some(FaultKind::Strand(client, master, _)) = kind {
                     self.stranded.push((client, master));
@@ -143,7 +143,7 @@ impl Exchanges {
                 }
                 None
             }
-            EventKind::Mended(fault) => {
+            EventKind::FaultEnds(fault) => {
                 if let Some(FaultKind::Strand(client, master, _)) = kind_of(plan, fault) {
                     self.stranded.retain(|link| *link != (client, master));
                 }

@@ -85,7 +85,7 @@ impl Narrator<'_> {
             Outcome::Unfinished => {
                 let ended = self.milestones(token).ended;
                 let ends = match ended.map(|event| self.history.events[event].what) {
-                    Some(EventKind::LetsGo(_)) => "releases it",
+                    Some(EventKind::Releases(_)) => "releases it",
                     Some(EventKind::Lost(..)) => "loses it",
                     Some(_) => "crashes",
                     None => "the run ends",

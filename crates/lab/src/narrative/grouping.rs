@@ -245,7 +245,7 @@ impl Bundler<'_> {
                 self.by_topic.remove(&Topic::Extension(token));
                 self.open(Topic::Loss(token), at)
             }
-            EventKind::LetsGo(token) => self.open(Topic::Release(token), at),
+            EventKind::Releases(token) => self.open(Topic::Release(token), at),
             EventKind::Released(token, _) => self.end(Topic::Release(token), at),
             EventKind::Looked { token, .. } => self.open(Topic::Look(token), at),
             EventKind::Checks(token) => self.open(Topic::Check(token), at),
@@ -263,8 +263,8 @@ impl Bundler<'_> {
                     .rposition(is_last)
                     .unwrap_or_else(|| self.open(Topic::Finish(client), at))
             }
-            EventKind::Struck(fault) => self.with_alike(Topic::Fault, fault, at),
-            EventKind::Mended(fault) => self.with_alike(Topic::Recovery, fault, at),
+            EventKind::FaultBegins(fault) => self.with_alike(Topic::Fault, fault, at),
+            EventKind::FaultEnds(fault) => self.with_alike(Topic::Recovery, fault, at),
             // A key change without a request was caused by the preceding fault.
             EventKind::Key { .. } => match self.bundles.len().checked_sub(1) {
                 Some(last) => last,
@@ -277,7 +277,7 @@ impl Bundler<'_> {
     }
 
     fn stops_a_clock(&self, event: &Event) -> bool {
-        let EventKind::Struck(fault) = event.what else {
+        let EventKind::FaultBegins(fault) = event.what else {
             return false;
         };
         let kind = self.plan.faults.get(usize::from(fault)).map(|one| one.kind);

@@ -363,10 +363,10 @@ impl Narrator<'_> {
             _ => None,
         };
         let is_over = |event: &Event| match event.what {
-            EventKind::Refused(token, _) | EventKind::LetsGo(token) | EventKind::Lost(token, _) => {
-                Some(token) == holder
-            }
-            EventKind::Struck(fault) => holder.is_some_and(|holder| {
+            EventKind::Refused(token, _)
+            | EventKind::Releases(token)
+            | EventKind::Lost(token, _) => Some(token) == holder,
+            EventKind::FaultBegins(fault) => holder.is_some_and(|holder| {
                 self.fault_kind(fault) == Some(FaultKind::Crash(holder.client))
             }),
             _ => false,

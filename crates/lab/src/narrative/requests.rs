@@ -193,7 +193,7 @@ impl Narrator<'_> {
         let (mut releases, mut finished) = (false, "");
         for event in self.events(bundle) {
             match event.what {
-                EventKind::LetsGo(_) => releases = true,
+                EventKind::Releases(_) => releases = true,
                 EventKind::Finished(_) => finished = " and finishes",
                 EventKind::GivesUp(_) => finished = " and gives up on the payment",
                 _ => {}

@@ -64,12 +64,12 @@ pub(super) fn milestones(plan: &Plan, history: &History) -> BTreeMap<TokenId, Mi
             | EventKind::Holds { token, .. } => {
                 all.entry(token).or_default().decided.get_or_insert(index);
             }
-            EventKind::LetsGo(token) | EventKind::Lost(token, _) => {
+            EventKind::Releases(token) | EventKind::Lost(token, _) => {
                 all.entry(token).or_default().ended.get_or_insert(index);
             }
             // A client that resumes a lost lock holds it again.
             EventKind::Extended(token, _) => all.entry(token).or_default().ended = None,
-            EventKind::Struck(fault) => {
+            EventKind::FaultBegins(fault) => {
                 let kind = plan.faults.get(usize::from(fault)).map(|one| one.kind);
                 for (token, milestones) in &mut all {
                     if kind == Some(FaultKind::Crash(token.client)) {
@@ -110,10 +110,10 @@ pub(super) fn hold_intervals(plan: &Plan, history: &History) -> Vec<HoldInterval
                     None => {}
                 }
             }
-            EventKind::Lost(token, _) | EventKind::LetsGo(token) => {
+            EventKind::Lost(token, _) | EventKind::Releases(token) => {
                 end(&mut hold_intervals, at, |other| other == token);
             }
-            EventKind::Struck(fault) => {
+            EventKind::FaultBegins(fault) => {
                 let kind = plan.faults.get(usize::from(fault)).map(|fault| fault.kind);
                 if let Some(FaultKind::Crash(client)) = kind {
                     end(&mut hold_intervals, at, |token| token.client == client);
@@ -203,7 +203,7 @@ pub(super) fn fault_intervals(plan: &Plan, history: &History) -> Vec<FaultInterv
     let mut fault_intervals: Vec<FaultInterval> = Vec::new();
     for event in &history.events {
         match event.what {
-            EventKind::Struck(fault) => {
+            EventKind::FaultBegins(fault) => {
                 let kind = plan.faults.get(usize::from(fault)).map(|fault| fault.kind);
                 let is_instant = matches!(
                     kind,
@@ -216,7 +216,7 @@ pub(super) fn fault_intervals(plan: &Plan, history: &History) -> Vec<FaultInterv
                     until: if is_instant { event.at } else { history.ended },
                 });
             }
-            EventKind::Mended(fault) => {
+            EventKind::FaultEnds(fault) => {
                 let newest_first = fault_intervals.iter_mut().rev();
                 if let Some(interval) = newest_first
                     .into_iter()

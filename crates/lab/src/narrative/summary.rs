@@ -349,7 +349,7 @@ fn whose(what: EventKind) -> Option<TokenId> {
         | EventKind::Holds { token, .. }
         | EventKind::Extended(token, _)
         | EventKind::Lost(token, _)
-        | EventKind::LetsGo(token)
+        | EventKind::Releases(token)
         | EventKind::Released(token, _)
         | EventKind::Checks(token)
         | EventKind::Looked { token, .. }
@@ -360,7 +360,7 @@ fn whose(what: EventKind) -> Option<TokenId> {
         EventKind::Key { holder, .. } => holder,
         EventKind::Finished(_)
         | EventKind::GivesUp(_)
-        | EventKind::Struck(_)
-        | EventKind::Mended(_) => None,
+        | EventKind::FaultBegins(_)
+        | EventKind::FaultEnds(_) => None,
     }
 }

@@ -355,7 +355,7 @@ impl Drawing<'_> {
         bar.tooltip = format!("{who}: {}, from {}", bar.text, exact(interval.from));
         bar.ending = Some(self.ending(interval.until));
 
-        let begins = |event| event == EventKind::Struck(interval.fault);
+        let begins = |event| event == EventKind::FaultBegins(interval.fault);
         bar.appears = self.reveal.event_at(interval.from, begins);
         bar
     }

@@ -17,8 +17,8 @@ pub(super) fn measured(plan: &Plan, history: &History) -> Plan {
             let event = history.events.iter().find(|event| event.what == wanted);
             event.map(|event| event.at)
         };
-        if let Some(injected) = at(EventKind::Struck(index)) {
-            let lifted = at(EventKind::Mended(index)).unwrap_or(history.ended);
+        if let Some(injected) = at(EventKind::FaultBegins(index)) {
+            let lifted = at(EventKind::FaultEnds(index)).unwrap_or(history.ended);
             fault.when = Trigger::At(injected);
             fault.kind = with_duration(fault.kind, whole_millis(lifted.since(injected)));
         }

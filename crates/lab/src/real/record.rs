@@ -93,8 +93,8 @@ impl Record<'_> {
     fn note_faults(&mut self) {
         for (at, fault, is_start) in &self.testbed.fault_log {
             let what = match is_start {
-                true => EventKind::Struck(*fault),
-                false => EventKind::Mended(*fault),
+                true => EventKind::FaultBegins(*fault),
+                false => EventKind::FaultEnds(*fault),
             };
             self.add(*at, Rank::Other, what);
         }
@@ -128,7 +128,7 @@ impl Record<'_> {
                 (ClientMessage::Released(how), _) => EventKind::Released(token, (*how).into()),
                 (ClientMessage::Finished, _) => EventKind::Finished(client),
                 (ClientMessage::At(Step::Checks), _) => EventKind::Checks(token),
-                (ClientMessage::At(Step::Releases), _) => EventKind::LetsGo(token),
+                (ClientMessage::At(Step::Releases), _) => EventKind::Releases(token),
                 (ClientMessage::At(Step::Looks(job)), Some(answer)) => EventKind::Looked {
                     token,
                     job: *job,

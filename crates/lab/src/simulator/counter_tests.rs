@@ -121,7 +121,7 @@ impl Observed {
     fn check_fault(&self, step: &Step, seen: &mut BTreeSet<&str>) {
         let sentence = step.text.to_string();
         let is_fault =
-            |event: &&usize| matches!(self.history.events[**event].what, EventKind::Struck(_));
+            |event: &&usize| matches!(self.history.events[**event].what, EventKind::FaultBegins(_));
 
         let mut real = BTreeSet::new();
         for event in step.events.iter().filter(is_fault) {

@@ -54,7 +54,7 @@ impl<R: Rules> World<'_, R> {
     }
 
     pub(super) fn begin_fault(&mut self, fault: u8) {
-        self.env.record(EventKind::Struck(fault));
+        self.env.record(EventKind::FaultBegins(fault));
         let now = self.env.now;
         let kind = self.plan.faults[usize::from(fault)].kind;
         let until = now.plus(kind.lasts());
@@ -147,7 +147,7 @@ impl<R: Rules> World<'_, R> {
 
     /// Ends a fault. Only a restart needs action; other faults expire by themselves.
     pub(super) fn end_fault(&mut self, fault: u8) {
-        self.env.record(EventKind::Mended(fault));
+        self.env.record(EventKind::FaultEnds(fault));
         if let FaultKind::Restart(master, _) = self.plan.faults[usize::from(fault)].kind {
             let now = self.env.now;
             let restarted = &mut self.masters[usize::from(master)];

@@ -103,7 +103,7 @@ impl Master {
                 state: MarkerState::Member,
                 run_id: master.run_id(),
                 since: ServerTime::ZERO,
-                longest_ttl: setting.max_ttl,
+                max_ttl: setting.max_ttl,
             });
         }
         master.saved.0 = master.memory;
@@ -447,7 +447,7 @@ impl Master {
 pub(crate) fn admission_config(setting: &Setting, masters: usize, drift: Drift) -> AdmissionConfig {
     AdmissionConfig {
         masters,
-        longest_ttl: setting.max_ttl,
+        max_ttl: setting.max_ttl,
         drift,
         policy: setting.restarts,
     }

@@ -121,7 +121,7 @@ fn a_key_is_recreated_on_a_restarted_master_only_if_the_lock_outlasts_any_unchec
         (1_020, quarantined, false),
         (1_020, Verdict::Undecided { until: None }, false),
         (1_020, Verdict::Away, false),
-        (1_020, Verdict::Spoilt(InvalidMarker::Text), false),
+        (1_020, Verdict::BadMarker(InvalidMarker::Text), false),
         (1_020, Verdict::Counts, true),
         (1_030, quarantined, true),
     ] {

@@ -31,7 +31,7 @@ impl AdmissionDriver {
         let earlier = given.iter().chain(&*latest).max_by_key(|known| known.began);
         let mut clearance = Clearance::new(sighting, earlier, clock::now());
         if let Err(fault) = self.judge(&mut clearance).await {
-            if let Known::Spoilt(InvalidMarker::OtherTtl(other)) = self.known() {
+            if let Known::BadMarker(InvalidMarker::OtherTtl(other)) = self.known() {
                 clearance.other_max_ttl = Some(other);
             }
             clearance.is_watched &= self.known() != Known::Unreadable;

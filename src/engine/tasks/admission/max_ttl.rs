@@ -62,9 +62,8 @@ impl AdmissionDriver {
     /// Notes that `marker` is unconfirmed, unless some master confirms it. A failure is ignored: it
     /// only means that a wrong maximum TTL is not corrected automatically.
     pub(super) async fn note_if_unconfirmed(&self, master: usize, marker: Marker) {
-        let confirms = |(_, evidence): &(_, TtlEvidence)| {
-            evidence.confirmed_max_ttl() == Some(marker.longest_ttl)
-        };
+        let confirms =
+            |(_, evidence): &(_, TtlEvidence)| evidence.confirmed_max_ttl() == Some(marker.max_ttl);
         if self.gather_evidence().await.iter().any(confirms) {
             return;
         }
@@ -101,6 +100,6 @@ impl AdmissionDriver {
 /// The text of the note. It includes the maximum TTL, so it no longer matches once that is changed.
 fn unconfirmed(marker: Marker) -> String {
     let since = marker.since.as_millis();
-    let max_ttl = marker.longest_ttl.as_millis();
+    let max_ttl = marker.max_ttl.as_millis();
     format!("{} {since};unconfirmed {max_ttl}", marker.run_id)
 }

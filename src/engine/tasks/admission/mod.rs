@@ -291,7 +291,7 @@ impl AdmissionDriver {
         let editor = self.engine.core.settings.markers;
         let seen = old.observation();
         let may_write = editor.config().policy != RestartPolicy::ReadOnly;
-        let is_disputed = |marker: Marker| !editor.accepts(marker.longest_ttl);
+        let is_disputed = |marker: Marker| !editor.accepts(marker.max_ttl);
         if may_write && seen.marker.is_some_and(is_disputed) {
             return self.settle_dispute(master, old).await;
         }
@@ -427,7 +427,7 @@ impl State {
             },
             fault,
             cause: cause.unwrap_or(QuarantineCause::Unknown),
-            max_ttl: self.editor.config().longest_ttl,
+            max_ttl: self.editor.config().max_ttl,
             is_sole_group: self.is_sole_group(),
             grant_check: None,
         }
@@ -510,7 +510,7 @@ impl State {
         self.masters[master].latest = Some(result);
         self.masters[master].retry = match self.machine.view(master).known {
             Known::Away => Some(now.plus(RETRY_AFTER)),
-            Known::Spoilt(_) => Some(now.plus(INVALID_RETRY_AFTER)),
+            Known::BadMarker(_) => Some(now.plus(INVALID_RETRY_AFTER)),
             Known::Unreadable if self.retries_forbidden => Some(now.plus(FORBIDDEN_RETRY_AFTER)),
             // An external lock is judged without the lineage, and so need not wait for the permission.
             _ if self.forbids_lineage(master) && !self.retries_forbidden => {

@@ -47,7 +47,7 @@ impl<'a> RelayedReading<'a> {
 
     /// The maximum TTL that the server records, or did before it lost its marker.
     pub(crate) fn max_ttl(&self, earlier: Option<&Clearance>) -> Option<Duration> {
-        let remembered = || Some(earlier?.judgement?.marker?.longest_ttl);
+        let remembered = || Some(earlier?.judgement?.marker?.max_ttl);
         self.snapshot.max_ttl().or_else(remembered)
     }
 

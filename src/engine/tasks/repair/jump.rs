@@ -80,7 +80,7 @@ impl Repairs {
         key: &[u8],
         value: u64,
     ) -> Result<(), Fault> {
-        let max_ttl = self.engine.core.settings.markers.config().longest_ttl;
+        let max_ttl = self.engine.core.settings.markers.config().max_ttl;
         // Other clients may have restored a name to a later floor meanwhile.
         let lead = |jump: Jump| max_ttl.saturating_add(clock::now().since(jump.at));
         match jump.is_some_and(|jump| is_ahead_of_clock(value, jump.floor, lead(jump))) {

@@ -105,7 +105,7 @@ fn a_reply_after_a_disconnect_is_ignored() {
 #[test]
 fn a_marker_with_another_max_ttl_is_not_changed() {
     let theirs = Marker {
-        longest_ttl: Duration::from_secs(1),
+        max_ttl: Duration::from_secs(1),
         ..member("before", ServerTime::ZERO)
     };
     for write in [

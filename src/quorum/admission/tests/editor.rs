@@ -146,7 +146,7 @@ fn only_a_member_marker_of_the_running_process_and_an_accepted_ttl_is_a_membersh
     assert_eq!(editor.membership(&admitted, None), admitted.marker);
 
     let mut foreign = admitted;
-    foreign.marker.as_mut().unwrap().longest_ttl = T * 3;
+    foreign.marker.as_mut().unwrap().max_ttl = T * 3;
     let inherited = stored(Member, "before", ZERO);
     for seen in [foreign, inherited, stored(Fresh, "now", ZERO)] {
         assert_eq!(editor.membership(&seen, None), None, "{seen:?}");
@@ -158,10 +158,10 @@ fn while_the_max_ttl_changes_the_longer_one_counts_and_the_stored_one_stays() {
     for next in [T / 2, T * 2] {
         let editor = MarkerEditor::<Full>::new(config(3, RestartPolicy::Usual), Some(next));
         let longer = next.max(T);
-        assert_eq!(editor.config().longest_ttl, longer);
+        assert_eq!(editor.config().max_ttl, longer);
 
-        let marker = |longest_ttl| Marker {
-            longest_ttl,
+        let marker = |max_ttl| Marker {
+            max_ttl,
             ..member("before", ZERO)
         };
         let seen = |ttl: Option<_>| Observation::new(facts("now"), ttl.map(marker));
@@ -180,7 +180,7 @@ fn while_the_max_ttl_changes_the_longer_one_counts_and_the_stored_one_stays() {
             let order = Order::new(AdmitByHand, None, &editor.config());
             let remembered = [None, Some(marker(others[0])), Some(marker(others[1]))];
             let written = editor.edit(0, order, &seen(own), &remembered).unwrap();
-            assert_eq!(written.longest_ttl, expected, "{own:?}, {others:?}");
+            assert_eq!(written.max_ttl, expected, "{own:?}, {others:?}");
         }
     }
 }

@@ -8,9 +8,9 @@ fn editor(next: Option<Duration>) -> MarkerEditor {
     MarkerEditor::new(config(3, RestartPolicy::Usual), next)
 }
 
-fn evidence(run_id: &str, longest_ttl: Option<Duration>) -> TtlEvidence {
-    let marker = longest_ttl.map(|longest_ttl| Marker {
-        longest_ttl,
+fn evidence(run_id: &str, max_ttl: Option<Duration>) -> TtlEvidence {
+    let marker = max_ttl.map(|max_ttl| Marker {
+        max_ttl,
         ..member(run_id, ServerTime::ZERO)
     });
     TtlEvidence {

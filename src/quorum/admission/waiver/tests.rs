@@ -122,7 +122,7 @@ fn without_admission_a_server_waits_unless_it_is_new_or_was_judged_before() {
     for (case, policy, stored, earlier, ignores_marker, from) in cases {
         let config = AdmissionConfig {
             masters: 1,
-            longest_ttl: Duration::from_secs(60),
+            max_ttl: Duration::from_secs(60),
             drift: Drift::default(),
             policy,
         };

@@ -95,7 +95,7 @@ fn mark(server: &Memory, since: ServerTime) {
         state: MarkerState::Member,
         run_id: server.run_id(),
         since,
-        longest_ttl: span(TTL),
+        max_ttl: span(TTL),
     };
     set(server, MARKER_KEY, marker);
 }

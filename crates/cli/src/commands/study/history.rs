@@ -76,15 +76,15 @@ fn describe(plan: &Plan, what: EventKind) -> (&'static str, Option<TokenId>, Val
             ("extended", Some(token), json!({ "until_ns": time(until) }))
         }
         EventKind::Lost(token, _) => ("loses", Some(token), json!({})),
-        EventKind::LetsGo(token) => ("releases", Some(token), json!({})),
+        EventKind::Releases(token) => ("releases", Some(token), json!({})),
         EventKind::Released(token, _) => ("released", Some(token), json!({})),
         EventKind::Checks(token) => ("checks", Some(token), json!({})),
         EventKind::Looked { token, job, answer } => ("read", Some(token), access(job, answer)),
         EventKind::Charged { token, job, answer } => ("write", Some(token), access(job, answer)),
         EventKind::Finished(client) => ("finishes", None, json!({ "client": name(client) })),
         EventKind::GivesUp(client) => ("gives-up", None, json!({ "client": name(client) })),
-        EventKind::Struck(index) => ("fault-begins", None, fault(plan, index)),
-        EventKind::Mended(index) => ("fault-ends", None, fault(plan, index)),
+        EventKind::FaultBegins(index) => ("fault-begins", None, fault(plan, index)),
+        EventKind::FaultEnds(index) => ("fault-ends", None, fault(plan, index)),
     }
 }
 

@@ -154,16 +154,19 @@ fn format_failure(broke: &SoakFailure) -> String {
             }
         }
     }
-    // `Struck` and `Mended` are the start and the end of a fault.
-    let is_fault =
-        |event: &&Event| matches!(event.what, EventKind::Struck(_) | EventKind::Mended(_));
+    let is_fault = |event: &&Event| {
+        matches!(
+            event.what,
+            EventKind::FaultBegins(_) | EventKind::FaultEnds(_)
+        )
+    };
     text += "\n";
     for event in events.iter().filter(is_fault) {
-        let (EventKind::Struck(place) | EventKind::Mended(place)) = event.what else {
+        let (EventKind::FaultBegins(place) | EventKind::FaultEnds(place)) = event.what else {
             continue;
         };
         let fault_kind = broke.part.plan.faults[usize::from(place)].kind;
-        let ends = if matches!(event.what, EventKind::Mended(_)) {
+        let ends = if matches!(event.what, EventKind::FaultEnds(_)) {
             "ended: "
         } else {
             ""

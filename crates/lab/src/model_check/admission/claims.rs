@@ -62,7 +62,7 @@ pub(super) fn not_poisoned<R: Rules>(world: &State<R>, _: &Bounds) -> bool {
         .servers
         .iter()
         .filter_map(|server| server.marker)
-        .all(|marker| marker.longest_ttl == MAX_TTL)
+        .all(|marker| marker.max_ttl == MAX_TTL)
 }
 
 /// The first client to meet a process that has run for T counts it at once.

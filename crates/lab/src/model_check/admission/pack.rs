@@ -55,7 +55,7 @@ fn server(server: &Server) -> u64 {
         server.flushed,
         server.lineage_changed,
         is(|it| it.since == ServerTime::ZERO),
-        is(|it| it.longest_ttl == MAX_TTL),
+        is(|it| it.max_ttl == MAX_TTL),
     ] {
         packed = packed << 1 | u64::from(flag);
     }
@@ -111,7 +111,7 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
         Known::Inherited => 4,
         Known::Seen(due) => 5 + ticks(due),
         Known::Member(from) => 8 + ticks(from),
-        Known::Spoilt(_) => 11,
+        Known::BadMarker(_) => 11,
         Known::Unreadable => unreachable!("not modelled"),
     };
     let asked = asked.map_or(0, |asked| {

@@ -24,7 +24,7 @@ impl Version {
             Self::Current | Self::FirstRelease => MarkerEditor::new(config, None),
             Self::Misconfigured => MarkerEditor::new(
                 AdmissionConfig {
-                    longest_ttl: half,
+                    max_ttl: half,
                     ..config
                 },
                 None,

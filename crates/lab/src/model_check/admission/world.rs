@@ -40,7 +40,7 @@ pub(super) const TICKS: usize = 2;
 pub(super) fn admission_config(policy: RestartPolicy) -> AdmissionConfig {
     AdmissionConfig {
         masters: MASTERS,
-        longest_ttl: MAX_TTL,
+        max_ttl: MAX_TTL,
         drift: Drift::from_ppm(0),
         policy,
     }

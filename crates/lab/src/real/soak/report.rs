@@ -75,7 +75,7 @@ impl Report {
                     self.hand_overs += u64::from(former.is_some_and(|of| of != token.client));
                 }
                 EventKind::Sent(_) => self.requests += 1,
-                EventKind::Struck(fault) => {
+                EventKind::FaultBegins(fault) => {
                     let fault_kind = part.plan.faults[usize::from(fault)].kind;
                     *self.faults.entry(kind(fault_kind)).or_default() += 1;
                 }

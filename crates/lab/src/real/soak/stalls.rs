@@ -71,7 +71,7 @@ pub(super) fn withdraw_explained(part: &mut Outcome, stalls: &[Range<Time>], jud
             });
             history.events.push(Event {
                 at: stall.start,
-                what: EventKind::Struck(index),
+                what: EventKind::FaultBegins(index),
             });
         }
     }

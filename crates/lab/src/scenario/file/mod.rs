@@ -257,7 +257,7 @@ impl ScenarioFile {
     pub fn faults(&self, history: &History) -> Vec<FaultSummary> {
         let mut next = 0;
         let summary = |fault: &FaultSpec| {
-            let start = u8::try_from(next).map(EventKind::Struck);
+            let start = u8::try_from(next).map(EventKind::FaultBegins);
             next += fault.expand().len();
             let event = history.events.iter().find(|event| Ok(event.what) == start);
             fault.summary(event.map(|event| event.at), self.size())

@@ -54,7 +54,7 @@ impl<R: Rules> Client<R> {
             Verdict::QuarantinedUntil(end) | Verdict::Undecided { until: Some(end) } => {
                 Eligibility::QuarantinedUntil(self.clock.when(end.as_nanos()))
             }
-            Verdict::Undecided { until: None } | Verdict::Away | Verdict::Spoilt(_) => {
+            Verdict::Undecided { until: None } | Verdict::Away | Verdict::BadMarker(_) => {
                 Eligibility::Undecided
             }
         };

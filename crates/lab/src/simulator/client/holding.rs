@@ -317,7 +317,7 @@ impl<R: Rules> Client<R> {
         now: Moment,
     ) -> Stage<R> {
         if holding.hold.loss().is_none() {
-            env.record(EventKind::LetsGo(holding.token));
+            env.record(EventKind::Releases(holding.token));
         }
         if done {
             self.job += 1;

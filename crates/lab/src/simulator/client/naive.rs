@@ -180,7 +180,7 @@ impl<R: Rules> Client<R> {
                     return (self.next_job(env, now), None);
                 };
                 env.record(match now < state.valid_until {
-                    true => EventKind::LetsGo(state.token),
+                    true => EventKind::Releases(state.token),
                     false => EventKind::Lost(state.token, Loss::Expired),
                 });
                 (state.step, state.extend_at, state.extension) = (Step::Unlocks, Moment::MAX, None);

@@ -85,7 +85,7 @@ impl Variations<'_> {
     fn before_recovery(&self, run: &Outcome) -> Option<Time> {
         let mut events = run.history.events.iter().rev();
         let (began, length) = events.find_map(|event| match event.what {
-            EventKind::Struck(fault) => {
+            EventKind::FaultBegins(fault) => {
                 Some((event.at, run.plan.faults[usize::from(fault)].kind.lasts()))
             }
             _ => None,
@@ -103,7 +103,9 @@ impl Variations<'_> {
         let run = self.rehearse(changes, &[rival]);
         let events = run.iter().flat_map(|run| &run.history.events);
         let moments = Vec::from_iter(events.filter_map(|event| match event.what {
-            EventKind::Struck(_) | EventKind::Mended(_) | EventKind::Holds { .. } => Some(event.at),
+            EventKind::FaultBegins(_) | EventKind::FaultEnds(_) | EventKind::Holds { .. } => {
+                Some(event.at)
+            }
             _ => self.expiry(event),
         }));
         if moments.is_empty() {
@@ -187,8 +189,8 @@ impl Variations<'_> {
 fn last_fault(run: &Outcome, start: Duration) -> Option<Time> {
     let events = || run.history.events.iter();
     let is_fault = |event: &&Event| match event.what {
-        EventKind::Struck(_) => true,
-        EventKind::Mended(fault) => matches!(
+        EventKind::FaultBegins(_) => true,
+        EventKind::FaultEnds(fault) => matches!(
             run.plan.faults[usize::from(fault)].kind,
             FaultKind::Restart(..)
         ),
