@@ -253,7 +253,8 @@ pub fn check_key(key: &[u8]) -> Result<(), BadInput> {
 /// - [`BadInput::SameResourceTwice`] for a key that is there twice.
 /// - [`BadInput::SetTooLarge`] for a set over the limits.
 /// - Whatever [`check_key`] finds with one of them.
-pub fn sort_keys<K: AsRef<[u8]> + Ord>(keys: &mut [K]) -> Result<(), BadInput> {
+#[cfg(feature = "client")]
+pub(crate) fn sort_keys<K: AsRef<[u8]> + Ord>(keys: &mut [K]) -> Result<(), BadInput> {
     if keys.is_empty() {
         return Err(BadInput::EmptySet);
     }
@@ -273,6 +274,7 @@ pub fn sort_keys<K: AsRef<[u8]> + Ord>(keys: &mut [K]) -> Result<(), BadInput> {
     }
 }
 
+#[cfg(feature = "client")]
 fn exceeds_set_limits(keys: usize, bytes: usize) -> bool {
     keys > MAX_SET_SIZE || bytes > MAX_SET_BYTES
 }
@@ -318,6 +320,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(feature = "client")]
     fn a_set_is_sorted_and_has_no_key_twice() {
         let check = |keys: &[&str], expected: Result<&[&str], BadInput>| {
             let mut sorted = keys.to_vec();

@@ -52,6 +52,7 @@ mod lease;
 mod loss;
 mod members;
 mod moment;
+mod occupancy;
 mod period;
 #[cfg(feature = "client")]
 mod punctuality;
@@ -103,7 +104,7 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 // | RivalCheck     | one group                 | whether its primary may have been replaced               |
 // | RttEstimator   | one handle                | how long to wait for a probe                             |
 // | SlotSearch     | one pass over a semaphore | which slot to try                                        |
-// | SplitRetry     | one single try            | whether a denial is a split vote, and when to retry      |
+// | SplitRetry*    | one single try            | whether a denial is a split vote, and when to retry      |
 // | Waiter*        | one wait                  | whether to queue, to subscribe and to skip slow masters  |
 // | Waiting        | one wait                  | when and how to retry, and when to give up               |
 //
@@ -121,7 +122,8 @@ pub use self::{
         AllFenceRules, CopyStage, CounterReading, FenceRules, FencedRound, Raised, RepairStep,
         Restoration, RestoreStep, Stored,
     },
-    input::{check_key, sort_keys},
+    input::check_key,
+    occupancy::Occupancy,
     period::{PeriodCheck, PeriodReply, PeriodVerdict, period_start},
     readers::Readers,
     rival::{ReplicaLine, Replication, RivalCheck, RivalVerdict},
@@ -130,7 +132,6 @@ pub use self::{
     token::Token,
     wait::notifications::ReleaseTracker,
     wait::retry::Retry,
-    wait::split::{Occupancy, SplitAction, SplitRetry},
     wait::waiting::{Fanout, Next, WaitPolicy, Waiting, expected_free, probe_master, stable_hash},
 };
 
@@ -141,7 +142,7 @@ pub(crate) use catch_up::CatchUp;
 #[cfg(feature = "client")]
 pub(crate) use fence::jump::{clock_floor, has_clock_gone_back, is_ahead_of_clock};
 #[cfg(feature = "client")]
-pub(crate) use input::{bounded_name, bounded_set};
+pub(crate) use input::{bounded_name, bounded_set, sort_keys};
 #[cfg(feature = "client")]
 pub(crate) use kind::{Kind, Options};
 #[cfg(feature = "client")]
@@ -165,3 +166,5 @@ pub(crate) use silence::Silence;
 #[cfg(feature = "client")]
 #[doc(hidden)]
 pub use status::Certainty;
+#[cfg(feature = "client")]
+pub(crate) use wait::split::{SplitAction, SplitRetry};

@@ -52,6 +52,7 @@
 
 pub(super) mod notifications;
 pub(super) mod retry;
+#[cfg(feature = "client")]
 pub(super) mod split;
 #[cfg(feature = "client")]
 pub(crate) mod waiter;
