@@ -49,6 +49,7 @@ pub fn parse_path(value: &OsStr) -> PathBuf {
 }
 
 /// The contents of the PEM files.
+#[expect(missing_debug_implementations, reason = "it has a private key")]
 pub struct Certificates {
     /// The CA certificates.
     pub authorities: Option<String>,
