@@ -137,7 +137,7 @@ impl Sources<'_> {
     }
 
     /// Where libpq keeps a file of this user. On Windows, a file under `HOME` takes precedence if it
-    /// exists, because released versions read only that one.
+    /// exists, as `docs/platforms.md` says.
     fn user_file(&self, on_unix: &str, on_windows: &str) -> Option<PathBuf> {
         let in_home = (self.env)("HOME").map(|home| Path::new(&home).join(on_unix));
         match (self.env)("APPDATA") {

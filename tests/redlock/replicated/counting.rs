@@ -196,7 +196,7 @@ fn synchronizations_that_break_off_pause_no_lock() {
     });
 }
 
-/// Version 0.1.1 overwrites the record with each confirmation.
+/// A group of format 3 has `1` in place of the count.
 #[test]
 fn a_missing_record_is_rewritten_and_reset_statistics_are_not_trusted() {
     block_on(async {

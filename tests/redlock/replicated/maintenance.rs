@@ -59,7 +59,7 @@ async fn backups_and_reset_statistics(settings: ServerBuilder) {
         assert!(backup.output().unwrap().status.success());
     }
     assert_undisturbed(&group).await;
-    // Clients of version 0.1.2 rely on this.
+    // Clients that cannot list links rely on this.
     assert_eq!(group[0].get("quorumlock:confirm").unwrap(), b"syncs 4");
 
     let running = connect_with(builder(&group.url(0), TTL)).await;

@@ -28,7 +28,7 @@ macro_rules! on_redis_7_and_8 {
 }
 pub(super) use on_redis_7_and_8;
 
-/// Leaves clients only the count of synchronizations, as the ACLs of version 0.1.2 do.
+/// Leaves clients only the count of synchronizations, as a service that hides `CLIENT LIST` does.
 pub(super) fn forbid_listing(nodes: &[Server]) {
     for node in nodes {
         command(

@@ -93,7 +93,7 @@ fn all_commands_name_the_same_cause_under_sentinel() {
         ("no lineage", &|| tell(primary(), "DEL quorumlock:lineage"), "quarantined because its replication history is unknown"),
         ("an eviction", &|| evict_everything(primary()), "quarantined after an eviction"),
         ("a flush too", &|| tell(primary(), "FLUSHALL"), "quarantined after a flush or eviction"),
-        ("an earlier release", &|| quarantine_without_a_cause(primary()), "quarantined because it may have lost locks"),
+        ("no recorded cause", &|| quarantine_without_a_cause(primary()), "quarantined because it may have lost locks"),
         ("a failover", &fail_over, "quarantined after a failover"),
         ("a flush", &|| tell(primary(), "FLUSHALL"), "quarantined after a flush"),
         ("the server's own FAILOVER", &hand_over, "server is a replica"),
