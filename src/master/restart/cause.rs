@@ -123,8 +123,9 @@ impl QuarantineCause {
 
         // `masters admit` lets fencing tokens continue after `UnrecordedReplication`, and the new
         // marker erases what the old one said of a loss. A time in 1970 records none, or one that an
-        // earlier admission has dealt with.
-        let records_no_loss = marker.since <= report.facts.time.long_before();
+        // earlier admission has dealt with. Nor does a quarantine that has this cause itself.
+        let records_no_loss = marker.since <= report.facts.time.long_before()
+            || old.earlier_cause == Some(Self::UnrecordedReplication);
         let unrecorded = match records_no_loss {
             true => Self::UnrecordedReplication,
             false => Self::Unknown,

@@ -25,6 +25,8 @@ pub(crate) struct Snapshot {
     pub(crate) link_age: Option<Duration>,
     /// Why it is quarantined, once that was determined or looked up.
     pub(crate) cause: Option<QuarantineCause>,
+    /// If a group's marker must be replaced during a quarantine, the cause recorded for that one.
+    pub(crate) earlier_cause: Option<QuarantineCause>,
 }
 
 impl Snapshot {
@@ -43,6 +45,7 @@ impl Snapshot {
             may_be_replaced: false,
             link_age: None,
             cause: None,
+            earlier_cause: None,
         }
     }
 

@@ -4,7 +4,7 @@ use super::AdmissionDriver;
 use crate::master::commands::parse;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{CAUSE_KEY, QuarantineCause, Script, ask};
-use crate::quorum::{Marker, MarkerState, ServerTime};
+use crate::quorum::{Marker, MarkerState, Observation, ServerTime};
 use redis::Value;
 
 impl AdmissionDriver {
@@ -24,21 +24,40 @@ impl AdmissionDriver {
         if snapshot.cause.is_none()
             && let Some(marker) = self.marker_in_quarantine(&snapshot)
         {
-            let reply = self.query_cause(master, b"GET", &[]).await;
-            let record = reply.as_ref().and_then(parse::text).unwrap_or_default();
-            let recorded = QuarantineCause::from_record(record, marker);
+            let recorded = self.recorded_cause(master, marker).await;
             snapshot.cause = Some(recorded.unwrap_or(QuarantineCause::evident(&snapshot, marker)));
         }
         snapshot
     }
 
-    /// The marker, if it is this process's and its quarantine has not ended.
+    /// Adds the cause of a group's running quarantine to a reading that calls for another one.
+    pub(super) async fn with_earlier_cause(&self, master: usize, mut old: Snapshot) -> Snapshot {
+        let seen = old.observation();
+        if let Some(marker) = self
+            .running_quarantine(&seen)
+            .filter(|_| seen.lineage_changed)
+        {
+            old.earlier_cause = self.recorded_cause(master, marker).await;
+        }
+        old
+    }
+
+    async fn recorded_cause(&self, master: usize, marker: Marker) -> Option<QuarantineCause> {
+        let reply = self.query_cause(master, b"GET", &[]).await?;
+        QuarantineCause::from_record(parse::text(&reply)?, marker)
+    }
+
     fn marker_in_quarantine(&self, snapshot: &Snapshot) -> Option<Marker> {
         let seen = snapshot.observation();
+        self.running_quarantine(&seen)
+            .filter(|_| !seen.lineage_changed)
+    }
+
+    /// The marker, if it is this process's and its quarantine has not ended.
+    fn running_quarantine(&self, seen: &Observation) -> Option<Marker> {
         let period = self.engine.core.settings.markers.config().quarantine();
         seen.marker.filter(|marker| {
             marker.state == MarkerState::Member
-                && !seen.lineage_changed
                 && marker.run_id == seen.server.run_id
                 && marker.since > ServerTime::LONG_AGO
                 && marker.since.plus(period) > seen.server.time

@@ -7,7 +7,8 @@ use super::AdmissionDriver;
 use crate::master::commands::parse::into_result;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{
-    Fault, FaultKind, LINEAGE_KEY, Reason, ServerReport, links, prefixed_record_of, swap, swapped,
+    Fault, FaultKind, LINEAGE_KEY, Reason, ServerReport, ask, links, prefixed_record_of, swap,
+    swapped,
 };
 use crate::quorum::{Moment, RestartPolicy, RivalCheck, RivalVerdict};
 use crate::sys::clock;
@@ -47,7 +48,8 @@ impl AdmissionDriver {
             let detail = format!("failovers cannot be detected: {fault}");
             Fault::with_detail(FaultKind::NotAdmitted, detail)
         };
-        self.read_group(master).await.map_err(keep_out)
+        let snapshot = self.read_group(master).await.map_err(keep_out)?;
+        Ok(self.with_earlier_cause(master, snapshot).await)
     }
 
     /// Reads and judges a master with confirmed writes (R31), by its links if the ACL allows that.
@@ -118,16 +120,16 @@ impl AdmissionDriver {
         source: &Source,
         deadline: Moment,
     ) -> Result<(Snapshot, RivalVerdict), Fault> {
-        let mut first = self.read_primary(master, source, true).await?;
+        let first = self.read_primary(master, source, true).await?;
+        let stored = first.stored.clone();
+        let mut first = self.with_prefixed_lineage(master, first).await?;
         let recorded_links = first.recorded_links();
         let recorded_syncs = first.recorded_syncs();
         let mut is_last = false;
 
         loop {
             let last = self.read_primary(master, source, false).await?;
-            if first.report.replication_id != last.report.replication_id
-                || first.stored != last.stored
-            {
+            if first.report.replication_id != last.report.replication_id || stored != last.stored {
                 return Ok((first, RivalVerdict::Changed));
             }
 
@@ -196,7 +198,7 @@ impl AdmissionDriver {
             snapshot.report.replication.links = Some(links::ids(&list));
             snapshot.link_age = links::age(&list);
         }
-        self.with_prefixed_lineage(master, snapshot).await
+        Ok(snapshot)
     }
 
     async fn read_with_lineage(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
@@ -227,15 +229,18 @@ impl AdmissionDriver {
     }
 
     /// Fills in a missing lineage from the key of this handle's prefix, where a client without the
-    /// shared key has stored it. The next write of the marker puts it under the shared key.
+    /// shared key has stored it, and copies it to the shared key.
     async fn with_prefixed_lineage(
         &self,
         master: usize,
         mut snapshot: Snapshot,
     ) -> Result<Snapshot, Fault> {
-        let [marker, lineage, ..] = &mut snapshot.stored;
-        let key = prefixed_record_of(LINEAGE_KEY, &self.engine.core.settings.prefix);
-        if marker.is_empty() || !lineage.is_empty() || !self.may_set(master, &key).await {
+        // Beside the marker of another process, no lineage would spare the quarantine.
+        let settings = &self.engine.core.settings;
+        let is_missing =
+            snapshot.stored[1].is_empty() && snapshot.observation().live_marker().is_some();
+        let key = prefixed_record_of(LINEAGE_KEY, &settings.prefix);
+        if !is_missing || !self.may_set(master, &key).await {
             return Ok(snapshot);
         }
 
@@ -246,10 +251,17 @@ impl AdmissionDriver {
         };
 
         // Beside an older marker, a newer lineage would hide the promotion between them.
-        let (_, [its_marker, prefixed, ..]) = swapped(&reply)?;
-        if its_marker == *marker {
-            *lineage = prefixed;
+        let (_, [marker, lineage, ..]) = swapped(&reply)?;
+        if marker != snapshot.stored[0] || lineage.is_empty() {
+            return Ok(snapshot);
         }
+
+        // Without the copy, other prefixes would start a quarantine. If it fails, the next reading tries again.
+        if settings.admission.policy != RestartPolicy::ReadOnly {
+            let copy = ask(&[b"SET", &snapshot.keys[1], &lineage, b"NX"]);
+            drop(self.engine.query(master, copy).await);
+        }
+        snapshot.stored[1] = lineage;
         Ok(snapshot)
     }
 

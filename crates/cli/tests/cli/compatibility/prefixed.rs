@@ -77,7 +77,7 @@ fn a_prefixed_lineage_spares_a_quarantine_only_for_its_own_promotion() {
             let marker = fleet[0].get("quorumlock:member");
             new(&fleet, &format!("{SETTINGS} run a --no-wait -- true")).expect(status);
             assert_eq!(fleet[0].get("quorumlock:member") == marker, is_current);
-            assert_eq!(fleet[0].exists("quorumlock:lineage"), !is_current);
+            assert!(fleet[0].exists("quorumlock:lineage"));
         }
     }
 }

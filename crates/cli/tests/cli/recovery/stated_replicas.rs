@@ -99,6 +99,7 @@ fn a_lineage_under_the_prefix_counts_until_the_shared_one_is_written() {
 
     ask(&group, &format!("RENAME quorumlock:lineage {prefixed}"));
     shell.run("run b -n -- true").expect(0);
+    assert_eq!(group[0].get("quorumlock:lineage"), group[0].get(prefixed));
 
     ask(&group, "SET quorumlock:lineage other");
     shell.run("run b -n -- true").expect(69);
