@@ -73,7 +73,7 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A repair never succeeds.
     (
         "Procedure",
-        "self.confirm_repair(master).await",
+        "self.check_watched(master)",
         "Err::<(), _>(Fault::new(FaultKind::Timeout))",
     ),
     // A group's grant counts without a confirmation.

@@ -137,19 +137,28 @@ impl Core {
         self.settings.quorum_config.quorum()
     }
 
-    /// The keys of the repair or witness record `name` on `master`. Repairs write the first. The second
-    /// is only read: a repair of this handle's prefix alone may have left it.
+    /// The keys of the repair or witness record `name` on `master`: for all prefixes, and for this handle's.
     pub(crate) fn record_keys(&self, master: usize, name: &str) -> [Vec<u8>; 2] {
-        let groups = &self.settings.groups;
-        let shared = groups[master].key(name);
-        let prefixed = prefixed_record_of(name, &self.settings.prefix);
+        let shared = self.settings.groups[master].key(name);
+        [shared, prefixed_record_of(name, &self.settings.prefix)]
+    }
 
-        // With a Cluster in the list, a repair covers one hash tag. On any other master, the shared
-        // key would vouch for all tags.
-        match !groups[master].is_cluster() && groups.iter().any(|group| group.is_cluster()) {
-            true => [prefixed, shared],
-            false => [shared, prefixed],
+    /// The one of the [`record_keys`](Self::record_keys) that a repair writes.
+    pub(crate) fn written_record_key(&self, master: usize, name: &str) -> Vec<u8> {
+        let [shared, prefixed] = self.record_keys(master, name);
+        if self.repairs_one_prefix() {
+            prefixed
+        } else {
+            shared
         }
+    }
+
+    /// Whether the list mixes Clusters with other masters. A repair then copies one hash tag, but the
+    /// shared keys of those others would vouch for all tags.
+    pub(crate) fn repairs_one_prefix(&self) -> bool {
+        let groups = &self.settings.groups;
+        let clusters = groups.iter().filter(|group| group.is_cluster()).count();
+        (1..groups.len()).contains(&clusters)
     }
 
     /// Whether the only master is a replicated group.

@@ -7,7 +7,8 @@
 //! 1. A record names the target's admission and each source's, so a further data loss voids it.
 //! 2. A page is recorded only after it was written, and its source was seen to be still admitted.
 //! 3. A repaired master has the highest clock floor of its sources (see `jump.rs`).
-//! 4. A repair covers every prefix, or fails. With a Cluster in the list, it covers one hash tag.
+//! 4. A repair covers every prefix, or fails. In Clusters, it covers one hash tag. If the list mixes
+//!    them with other masters, it vouches for this handle's prefix alone.
 
 mod copy;
 mod jump;
@@ -55,7 +56,7 @@ enum Initiator {
 /// The finished repairs that a master records for its current admission.
 #[derive(Clone, Copy)]
 pub(super) struct Recorded {
-    /// Set if it has the counters of all prefixes.
+    /// Set if it has all counters that a repair vouches for (invariant 4).
     all: Option<Repaired>,
     /// Set if it has those of this handle's prefix, whose floor may be higher.
     pub(super) own: Option<Repaired>,
@@ -101,18 +102,24 @@ impl Repairs {
         admission: &Arc<str>,
         records: &[Value],
     ) -> Recorded {
-        let shared = parse::into_result(records.first().cloned());
-        if shared.is_err_and(|fault| Reason::of(&fault) == Some(Reason::ForbiddenKey)) {
+        let first = parse::into_result(records.first().cloned());
+        if first.is_err_and(|fault| Reason::of(&fault) == Some(Reason::ForbiddenKey)) {
             self.engine.notice(
                 "warning: this user cannot see that a master was repaired, so fencing tokens can jump; \
                  grant it ~quorumlock:repair and ~quorumlock:periods",
             );
         }
 
-        let [all, prefixed] =
+        let [shared, prefixed] =
             [0, 1].map(|index| Repaired::parse(parse::bytes(records.get(index)?)?, admission));
-        let own = prefixed.max(all);
+        let own = prefixed.max(shared);
         own.inspect(|repaired| self.set_complete(master, admission, *repaired));
+
+        let all = if self.engine.core.repairs_one_prefix() {
+            own
+        } else {
+            shared
+        };
         Recorded { all, own }
     }
 
@@ -410,7 +417,7 @@ impl Repairs {
         master: usize,
         arguments: &[&[u8]],
     ) -> Result<(bool, Vec<u8>), Fault> {
-        let key = repair_key(&self.engine.core, master);
+        let key = self.engine.core.written_record_key(master, REPAIR_KEY);
         let reply = self.engine.query(master, swap(&[key], arguments)).await?;
         let (wrote, [record, ..]) = swapped(&reply)?;
         Ok((wrote, record))
@@ -504,10 +511,4 @@ fn changed() -> Fault {
 pub(super) fn repair_reads(core: &Core, master: usize) -> [Cmd; 2] {
     core.record_keys(master, REPAIR_KEY)
         .map(|key| ask(&[b"GET", &key]))
-}
-
-/// The key of the record that a repair writes.
-pub(super) fn repair_key(core: &Core, master: usize) -> Vec<u8> {
-    let [key, _] = core.record_keys(master, REPAIR_KEY);
-    key
 }

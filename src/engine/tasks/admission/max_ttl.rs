@@ -6,10 +6,10 @@
 
 use super::AdmissionDriver;
 use crate::engine::client::Link;
-use crate::engine::tasks::repair::{repair_key, repair_reads};
+use crate::engine::tasks::repair::repair_reads;
 use crate::master::commands::parse;
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{Fault, FaultKind, ask};
+use crate::master::{Fault, FaultKind, REPAIR_KEY, ask};
 use crate::quorum::{Marker, TtlEvidence};
 use futures_util::future::{join, join_all};
 
@@ -67,7 +67,7 @@ impl AdmissionDriver {
         if self.gather_evidence().await.iter().any(confirms) {
             return;
         }
-        let key = repair_key(&self.engine.core, master);
+        let key = self.engine.group(master).key(REPAIR_KEY);
         let note = ask(&[b"SET", &key, unconfirmed(marker).as_bytes()]);
         drop(self.engine.query(master, note).await);
     }

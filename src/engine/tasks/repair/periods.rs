@@ -11,7 +11,7 @@ use crate::master::commands::counters::raise_keys;
 use crate::master::commands::parse;
 use crate::master::commands::period::{as_witness, recorded_since, witness_record};
 use crate::master::commands::scan::{scan, scanned};
-use crate::master::{Fault, PERIOD_PATTERN, ask, period_record_of};
+use crate::master::{Fault, PERIOD_PATTERN, WITNESS_KEY, ask, period_record_of};
 use crate::quorum::{Marker, Members, ServerTime, witness_since};
 use std::ops::Range;
 
@@ -86,7 +86,7 @@ impl Repairs {
         // nothing, the record shows that all prefixes were copied.
         if let Some(since) = witness_since(sources, engine.quorum_config.masters) {
             let since = since.min(marker.since);
-            let [key, _] = &witness_keys(&engine.core, target);
+            let key = &engine.core.written_record_key(target, WITNESS_KEY);
             let record = engine.query(target, ask(&[b"GET", key])).await?;
             let known = recorded_since(marker, &record);
             if known.is_none_or(|known| since < known) {
@@ -111,8 +111,13 @@ impl Copier<'_> {
         let get = |key: &Vec<u8>| ask(&[b"GET", key]);
         let since = match self.repairs.admission.marker(source) {
             Some(marker) if marker.since > ServerTime::ZERO => {
-                let [key, _] = &witness_keys(&engine.core, source);
-                as_witness(marker, &self.read(vec![get(key)]).await?).since
+                let keys = witness_keys(&engine.core, source);
+                let keys = if engine.core.repairs_one_prefix() {
+                    &keys[..]
+                } else {
+                    &keys[..1]
+                };
+                as_witness(marker, &self.read(keys.iter().map(get).collect()).await?).since
             }
             // An unwatched master is assumed never to lose data.
             _ => ServerTime::ZERO,

@@ -511,6 +511,30 @@ fn a_repair_with_a_cluster_covers_its_hash_tag() {
     });
 }
 
+/// A plain master was repaired for one prefix of the tag, so it may lack the other's last token.
+#[test]
+fn a_repair_of_a_mixed_list_vouches_for_no_other_prefix() {
+    let plan = Plan {
+        group: contended(Topology::Cluster, true, vec![]).group,
+        ..masters(3)
+    };
+
+    passes_with(&plan, async |world| {
+        let prefix = |team| format!("{}{team}:", world.tag());
+        let first = connect(world, builder(world).prefix(prefix("a"))).await;
+        for master in [1, 0] {
+            lose_data(world, &first, &[master]).await;
+            first.repair_masters().await.unwrap();
+        }
+        assert_eq!(next_token(&first, "x").await, (1, false));
+
+        let second = connect(world, builder(world).prefix(prefix("b"))).await;
+        let diagnoses = second.diagnose(Restarts::Guarded).await.unwrap();
+        let needs_repair = Vec::from_iter(diagnoses.iter().map(|it| it.needs_repair));
+        assert_eq!(needs_repair, [true, true, false]);
+    });
+}
+
 /// A scan's cursor means nothing to the new process.
 #[test]
 fn without_restart_detection_a_repair_fails_if_its_source_restarts() {
