@@ -194,8 +194,15 @@ impl Repairs {
 
             self.running.set(true);
             for master in self.engine.voters().iter() {
-                if !matches!(self.repair(master, Initiator::Background).await, Ok(true)) {
+                let result = self.repair(master, Initiator::Background).await;
+                if !matches!(result, Ok(true)) {
                     due = clock::now().plus(pause);
+                }
+                if result.is_err_and(|fault| Reason::of(&fault) == Some(Reason::ForbiddenKey)) {
+                    self.engine.notice(
+                        "warning: this user may not repair a restarted master for every prefix; run \
+                         `quorumlock masters repair` as a user with ~quorumlock:*",
+                    );
                 }
             }
             self.running.set(false);

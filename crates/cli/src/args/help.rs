@@ -421,8 +421,8 @@ Run it in a rolling restart: when it exits with 0, the next server may follow.
 It copies fencing counters and the records of periodic jobs from the others. If
 too few of them are intact, fencing tokens jump to the time in microseconds,
 unless QUORUMLOCK_FENCE_JUMP is off. It needs all masters and the permission
-+scan. A user who may not read all keys repairs those of its --prefix, and
-warns if there are others.
++scan. It covers every prefix, or in a Cluster the hash tag of --prefix, and
+fails if the user may not access the records of one.
 
 Run it after each change of the list of masters too.
 

@@ -44,6 +44,10 @@ impl Copier<'_> {
         // Each counter has two replies: to GET and to PTTL.
         for (index, reply) in replies.chunks_exact(2).enumerate() {
             let with_remedy = |fault: Fault| {
+                // A counter that this user may not read needs no correction.
+                if fault.kind() == FaultKind::NoPermission {
+                    return fault;
+                }
                 let key = counter_of(&page.locks[index]);
                 let master = source + 1;
                 let key = key.escape_ascii();

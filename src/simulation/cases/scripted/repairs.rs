@@ -456,6 +456,9 @@ fn a_repair_that_may_not_copy_another_prefix_vouches_for_none() {
         lose_data(world, &redlock, &[0]).await;
 
         assert_eq!(next_token(&redlock, "a").await, (2, false));
+        sleep(TTL).await;
+        assert!(has_warned(&redlock, "may not repair"));
+
         let error = redlock.repair_masters().await.unwrap_err();
         assert!(error.to_string().contains("~quorumlock:*"), "{error:#}");
         assert_eq!(recorded_repair(world, 0), None);

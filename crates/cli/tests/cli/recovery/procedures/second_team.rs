@@ -20,6 +20,7 @@ fn assert_repair_needs_all_keys(shell: &Shell) {
     let said = shell.run("masters repair");
     let remedy = "run this as a user with ~quorumlock:*";
     assert!(said.expect(69).err.contains(remedy), "{said:?}");
+    assert!(!said.err.contains("to at least the last token"), "{said:?}");
 }
 
 /// What a successful repair says on standard error.
