@@ -45,6 +45,10 @@ impl Clearance {
         self.0.is_waived()
     }
 
+    fn lacks_lineage(&self) -> bool {
+        self.0.lacks_lineage()
+    }
+
     fn fault(&self) -> Option<String> {
         self.0.fault().map(with_arguments)
     }

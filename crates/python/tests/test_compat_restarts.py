@@ -256,6 +256,23 @@ def test_promotion_is_quarantined(server):
     assert not server.is_granted()
 
 
+@pytest.mark.parametrize("commands", ["+@all", "-eval"], ids=["observed", "relayed"])
+def test_promoted_server_grants_nothing_without_the_lineage(server, monkeypatch, commands):
+    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "1s")
+    server.client.execute_command("ACL SETUSER default resetkeys ~[^q]* ~quorumlock:[^l]*")
+    server.client.execute_command("ACL SETUSER default", commands)
+    assert server.is_granted()
+
+    with servers.reserved_port() as unused:
+        server.client.replicaof("127.0.0.1", unused)
+        server.client.replicaof("NO", "ONE")
+    with pytest.raises(redis.ConnectionError, match="~quorumlock:lineage"):
+        server.client.lock("k", timeout=30).acquire(blocking_timeout=3)
+
+    server.client.execute_command("ACL SETUSER default ~quorumlock:lineage")
+    assert server.client.lock("k", timeout=30).acquire(blocking_timeout=30)
+
+
 def test_acquire_waits_out_the_quarantine(server, monkeypatch):
     monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "1s")
     assert server.is_granted()

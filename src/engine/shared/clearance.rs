@@ -23,6 +23,7 @@ pub struct Clearance {
     pub(in crate::engine) is_misdirected: bool,
     pub(in crate::engine) is_watched: bool,
     pub(in crate::engine) is_waived: bool,
+    pub(in crate::engine) lacks_lineage: bool,
     pub(in crate::engine) fault: Option<Fault>,
     pub(in crate::engine) other_max_ttl: Option<Duration>,
 }
@@ -42,6 +43,7 @@ impl Clearance {
             is_misdirected: false,
             is_watched: sighting.process.is_some(),
             is_waived: false,
+            lacks_lineage: false,
             fault: None,
             other_max_ttl: None,
         }
@@ -85,6 +87,12 @@ impl Clearance {
     /// Whether a flush or an eviction was disregarded.
     pub fn is_waived(&self) -> bool {
         self.is_waived
+    }
+
+    /// Whether the server may have been promoted, and the ACL forbids the record that would show its
+    /// next failover. It must then grant nothing.
+    pub fn lacks_lineage(&self) -> bool {
+        self.lacks_lineage
     }
 
     /// Why the handle could not judge the server by its marker.

@@ -59,6 +59,9 @@ impl AdmissionDriver {
             self.settle().await;
         }
         let fresh = fresh?;
+        let refusal = fresh.lineage_refusal.as_ref();
+        clearance.lacks_lineage = refusal.is_some_and(Fault::forbids_lineage);
+
         // What the caller knows of its server must not quarantine another.
         check_process(clearance, fresh.process(), fresh.process())?;
 

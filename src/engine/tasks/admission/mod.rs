@@ -512,7 +512,7 @@ impl State {
             Known::Away => Some(now.plus(RETRY_AFTER)),
             Known::BadMarker(_) => Some(now.plus(INVALID_RETRY_AFTER)),
             Known::Unreadable if self.retries_forbidden => Some(now.plus(FORBIDDEN_RETRY_AFTER)),
-            // An external lock is judged without the lineage, and so need not wait for the permission.
+            // An external lock takes a new reading for each judgement.
             _ if self.forbids_lineage(master) && !self.retries_forbidden => {
                 Some(now.plus(INVALID_RETRY_AFTER))
             }

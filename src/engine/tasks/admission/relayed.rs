@@ -73,6 +73,7 @@ impl<'a> RelayedReading<'a> {
             marker,
         };
         let mut clearance = Clearance::new(sighting, previous, self.began);
+        clearance.lacks_lineage = stored.report.has_lineage && stored.keys.len() == 1;
         let earlier = clearance.judgement;
         let of_same_process = earlier.filter(|judged| process.continues(&judged.process));
 
@@ -140,7 +141,7 @@ impl<'a> RelayedReading<'a> {
         if let Some(earlier) = earlier {
             let remembered = earlier.marker_to_remember(&process, now).or(earlier.marker);
             state.remembered[MASTER] = remembered.filter(|kept| kept.state == MarkerState::Member);
-            // This shows a promotion even if the ACL forbids the record of the lineage.
+            // This shows a promotion even if the server has refused the record of the lineage.
             old.may_be_replaced = earlier.marker == marker && !process.continues(&earlier.process);
         }
 

@@ -257,7 +257,14 @@ class Server:
             self._handle_recovery()
         elif not left:  # Just after a restart, it may only be waiting to reconnect.
             self._report(fault, _RELAYED_TLS if fault.kind == _NO_TLS else _RELAYED)
-        if left:
+        if clearance.lacks_lineage():
+            left = _PROVISIONAL_SECONDS
+            refusal = (
+                f"{self.address} may have been promoted, and its failovers cannot be detected;"
+                " grant the user ~quorumlock:lineage"
+            )
+            self.warn_once("%s grants no lock until the user has ~quorumlock:lineage")
+        elif left:
             refusal = (
                 f"{self.address} may have lost locks, as in a restart or failover,"
                 f" and is quarantined for another {left:.1f} s"
