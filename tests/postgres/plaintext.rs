@@ -190,16 +190,6 @@ async fn one_broken_connection_exposes_no_password() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_path_that_breaks_every_encrypted_login_still_locks() {
-    let server = password_server();
-    let proxy = Proxy::start(&server, |_, is_tls| only_if(is_tls, Action::BreakLogin)).await;
-
-    let _guard = proxy.connect().await.lock("a").try_acquire().await.unwrap();
-    assert_eq!(proxy.leaks(), [2]);
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
 async fn one_handshake_that_times_out_exposes_no_password() {
     let server = password_server();
     let rule: Rule = |number, _| only_if(number == 1, Action::StallHandshake);
@@ -288,6 +278,10 @@ async fn silence_or_a_hang_up_exposes_no_password() {
         check(|_, is_tls| only_if(is_tls, Action::Hold), "timed out"),
         check(|_, is_tls| only_if(is_tls, Action::HangUp), hung_up),
         check(|_, is_tls| only_if(is_tls, Action::BreakHandshake), hung_up),
+        check(
+            |_, is_tls| only_if(is_tls, Action::BreakLogin),
+            "connection"
+        ),
     );
 }
 

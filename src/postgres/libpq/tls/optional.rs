@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! 1. Plaintext follows a refusal of TLS, of the handshake or of the authentication, as in libpq. It also
-//!    follows an error of the client, such as a missing password, and a second broken login.
-//! 2. Plaintext never follows a timeout, or a hang-up during the negotiation.
+//!    follows an error of the client, such as a missing password, and a second login that an error ends.
+//! 2. Plaintext never follows a timeout or a hang-up, which is how a proxy can end a stall.
 //! 3. A password that the server has accepted over TLS is not sent again.
 
 use super::authentication::Authentication;
@@ -63,6 +63,9 @@ impl OptionalTls {
             Ok(logged_in) => return Ok(logged_in),
             Err(Failure::NotOffered(opened)) => return login.in_plaintext(opened).await,
             Err(Failure::Unrelated(fault)) => return Err(fault),
+            Err(Failure::Login(fault)) if fault.kind() == FaultKind::ConnectionLost => {
+                return Err(fault);
+            }
             Err(Failure::Stalled) => return Err(stalled(login).because(Reason::StalledTls)),
             Err(failure) => failure,
         };
