@@ -76,8 +76,12 @@ impl Certificates {
         let authorities = authorities?;
         let identity = match (certificate?, key?) {
             (None, None) => None,
+            (Some(both), key)
+                if both.contains("PRIVATE KEY") && key.as_ref().is_none_or(String::is_empty) =>
+            {
+                Some((both.clone(), both))
+            }
             (Some(certificate), Some(key)) => Some((certificate, key)),
-            (Some(both), None) if both.contains("PRIVATE KEY") => Some((both.clone(), both)),
             _ => {
                 let names = names[1..].join(" and ");
                 return Err(format!("a client certificate needs both {names}"));
