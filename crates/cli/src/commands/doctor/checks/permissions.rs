@@ -169,7 +169,7 @@ fn finding(
         ),
         Purpose::Records => (
             "a shared record",
-            "After a failover the master can grant this user no lock. After a repair, its fencing tokens can still jump, and its periodic jobs be refused.",
+            "Without the lineage, a server that has had replication can refuse every lock. Without the others, fencing tokens can jump needlessly, and periodic jobs be refused.",
             "~quorumlock:lineage ~quorumlock:repair ~quorumlock:periods ~quorumlock:cause",
         ),
         Purpose::FairWaiting => (
