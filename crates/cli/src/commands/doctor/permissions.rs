@@ -76,23 +76,27 @@ pub(super) async fn try_all(
         });
     }
     remove(conn, &counter).await;
-
-    // In a Cluster, the records end with the marker's hash tag.
-    let tag = &marker[layout::MARKER_KEY.len()..];
-    let records = layout::RECORD_KEYS.map(|name| [name.as_bytes(), tag].concat());
-    for record in records {
-        tried.push(Permission {
-            command: "GET",
-            purpose: Purpose::Records,
-            answer: conn.query(&[b"GET", &record]).await.map(drop),
-        });
-    }
-
+    tried.extend(try_records(conn, marker).await);
     let answer = entry.subscribe(&channel, reply_timeout).await;
     tried.push(Permission {
         command: "SUBSCRIBE",
         purpose: Purpose::WakeUps,
         answer,
     });
+    tried
+}
+
+/// Reads each shared record. In a Cluster, their keys end with the hash tag of the `marker`'s.
+async fn try_records(conn: &mut Connection, marker: &[u8]) -> Vec<Permission> {
+    let tag = &marker[layout::MARKER_KEY.len()..];
+    let mut tried = Vec::new();
+    for name in layout::RECORD_KEYS {
+        let key = [name.as_bytes(), tag].concat();
+        tried.push(Permission {
+            command: "GET",
+            purpose: Purpose::Records,
+            answer: conn.query(&[b"GET", &key]).await.map(drop),
+        });
+    }
     tried
 }
