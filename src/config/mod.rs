@@ -42,7 +42,7 @@ pub(crate) use fingerprint::Fingerprint;
 pub use group::Topology;
 pub use list::MasterList;
 pub use text::MAX_FILE_BYTES;
-pub(crate) use text::{check_prefix, read_file, unquote};
+pub(crate) use text::{read_file, unquote};
 pub use tls::Tls;
 pub(crate) use tls::{
     INVALID_PEER, explain_tls_alert, explain_tls_error, is_out_of_date, without_verifier_prefix,

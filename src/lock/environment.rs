@@ -4,7 +4,8 @@ use super::builder::Builder;
 use super::settings::{
     self, Certificates, duration, parse_path, parse_restarts, with_credentials_from,
 };
-use crate::config::{ConfigError, MasterList, check_prefix};
+use crate::config::text::check_prefix;
+use crate::config::{ConfigError, MasterList};
 use crate::error::Error;
 use std::ffi::OsStr;
 
