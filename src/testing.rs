@@ -9,14 +9,17 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::engine::Core;
 use crate::error::Error;
 use crate::lock::{Builder, Guard, Redlock};
-use crate::master::{CAUSE_KEY, Key, MasterAddress, Memory};
-use crate::quorum::{Loss, MARKER_KEY};
+use crate::master::commands::parse;
+use crate::master::commands::period::witness_record;
+use crate::master::{CAUSE_KEY, Key, MasterAddress, Memory, REPAIR_KEY, WITNESS_KEY};
+use crate::quorum::{Loss, MARKER_KEY, Marker, ServerTime};
 use crate::sys::{clock, lock, runtime_time};
 use redis::{RedisResult, Value};
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The TTL of a stolen lock in milliseconds: longer than any test.
@@ -26,6 +29,9 @@ const STOLEN_TTL_MS: u64 = 3_600_000;
 ///
 /// It derefs to [`Redlock`]; pass a [clone](Self::handle) to the code under test. The masters open
 /// no sockets, and live as long as anything uses them.
+///
+/// The first lock does not wait for a roll call, and at-most-once jobs run. Fencing tokens start at
+/// the clock, as on real servers, so a database that several tests share accepts them.
 ///
 /// Keys and locks expire in real time. A test that pauses Tokio's time needs
 /// [`Builder::in_memory_paused`]; otherwise its timeouts fire while a request is in flight.
@@ -97,7 +103,12 @@ impl Builder {
     ///
     /// # Cancel safety
     /// Dropping the future drops handle and masters.
-    pub async fn in_memory(self, masters: usize) -> Result<InMemory, Error> {
+    pub async fn in_memory(mut self, masters: usize) -> Result<InMemory, Error> {
+        // No earlier process can hold a lock on these.
+        if self.masters.is_empty() {
+            self.roll_call = Duration::ZERO;
+        }
+
         let numbers = 1..=masters;
         let masters: Arc<[Arc<Memory>]> = numbers
             .map(|number| Memory::new(number, clock::now))
@@ -106,6 +117,7 @@ impl Builder {
         let settings = self.masters(addresses);
         let redlock = connect(&settings).await?;
         redlock.core().held_locks.enable();
+        masters.iter().for_each(|master| vouch_for_periods(master));
         Ok(InMemory {
             clients: Arc::new(Mutex::new(vec![Client::of(&redlock)])),
             redlock,
@@ -269,12 +281,12 @@ impl InMemory {
 
     /// Returns the keys on all masters, sorted and deduplicated.
     ///
-    /// This includes fencing counters, but not the restart marker or the cause of a quarantine.
+    /// This includes fencing counters, but not the restart marker or other records about a whole master.
     ///
     /// A release returns at quorum, before it reaches every master, so [`close`](Redlock::close)
     /// the handle before asserting that no key is left.
     pub fn keys(&self) -> Vec<Vec<u8>> {
-        let hidden = [MARKER_KEY, CAUSE_KEY].map(str::as_bytes);
+        let hidden = [MARKER_KEY, CAUSE_KEY, REPAIR_KEY, WITNESS_KEY].map(str::as_bytes);
         let mut keys = BTreeSet::new();
         for master in self.masters.iter() {
             if let Value::Array(found) = execute(master, &["KEYS", "*"]) {
@@ -314,9 +326,19 @@ impl Deref for InMemory {
 /// Connects to all masters without a timeout, which would fire at once under paused time.
 async fn connect(settings: &Builder) -> Result<Redlock, Error> {
     let redlock = settings.clone().build()?;
-    redlock.core().settled(std::time::Duration::MAX).await?;
-    redlock.connected(std::time::Duration::ZERO).await?;
+    redlock.core().settled(Duration::MAX).await?;
+    redlock.connected(Duration::ZERO).await?;
     Ok(redlock)
+}
+
+/// Records that a new master has lost no period, so that at-most-once jobs run on it.
+fn vouch_for_periods(master: &Memory) {
+    let stored = execute(master, &["GET", MARKER_KEY]);
+    let marker = parse::bytes(&stored).and_then(|text| Marker::parse(text).ok());
+    if let Some(marker) = marker.filter(|marker| marker.by_roll_call) {
+        let record = witness_record(marker, ServerTime::ZERO);
+        execute(master, &[b"SET", WITNESS_KEY.as_bytes(), &record]);
+    }
 }
 
 /// Runs a command that cannot fail.

@@ -8,7 +8,8 @@ use crate::engine::{EngineHandle, Settings};
 use crate::error::Error;
 use crate::master::{Endpoint, Group, MasterAddress, Text};
 use crate::quorum::{
-    AdmissionConfig, Drift, Lease, MAX_MASTERS, MarkerEditor, QuorumConfig, RESERVED_PREFIX, Retry,
+    AdmissionConfig, Drift, Lease, MAX_MASTERS, MarkerEditor, QuorumConfig, RESERVED_PREFIX,
+    ROLL_CALL, Retry,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ const MAX_DRIFT_PPM: u32 = 500_000;
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` or `connect`"]
 pub struct Builder {
-    pub(super) masters: Vec<MasterAddress>,
+    pub(crate) masters: Vec<MasterAddress>,
     pub(super) tls: Box<Tls>,
     pub(super) credentials: Option<Provider>,
     /// How many masters the provider serves. A masters file knows none that were added after it.
@@ -49,6 +50,7 @@ pub struct Builder {
     identify: bool,
     probing: bool,
     pub(super) restarts: Restarts,
+    pub(crate) roll_call: Duration,
     fence_jump: Option<bool>,
     warn_held_percent: u32,
 }
@@ -100,6 +102,7 @@ impl Builder {
             identify: false,
             probing: true,
             restarts: Restarts::default(),
+            roll_call: ROLL_CALL,
             fence_jump: None,
             warn_held_percent: WARN_HELD_PERCENT,
         }
@@ -367,7 +370,8 @@ impl Builder {
                 max_ttl: self.ttl_limit(),
                 ..admission
             },
-            markers: MarkerEditor::new(admission, next),
+            markers: MarkerEditor::new(admission, next)
+                .watchful(self.restarts == Restarts::Watchful),
             is_max_ttl_stated: self.max_ttl.is_some(),
             groups: self.groups()?,
             watchful: self.restarts == Restarts::Watchful,
@@ -411,6 +415,7 @@ impl Builder {
             max_ttl: stored_max_ttl(self.max_ttl.unwrap_or(DEFAULT_MAX_TTL)),
             drift: Drift::from_ppm(self.drift_ppm),
             policy: self.restarts.policy(),
+            roll_call: self.roll_call,
         }
     }
 
@@ -423,6 +428,7 @@ impl Builder {
             next = next.max(self.max_ttl);
         }
         MarkerEditor::new(admission, next.map(stored_max_ttl))
+            .watchful(self.restarts == Restarts::Watchful)
     }
 
     /// The longest TTL of a request: the shorter value while the maximum TTL is being changed.

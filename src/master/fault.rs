@@ -207,6 +207,8 @@ pub enum Reason {
     ForbiddenKey,
     /// The ACL forbids a record without which a failover would go unnoticed.
     ForbiddenLineage,
+    /// The server forbids the restart marker, or a command that keeps it.
+    ForbiddenMarker,
     /// The ACL forbids a key that a repair needs, which may be another service's.
     ForbiddenRepair,
     /// The ACL forbids `SCAN`, which services go without.
@@ -440,6 +442,23 @@ impl Fault {
         self.kind == FaultKind::NoPermission
             || self.kind == FaultKind::Server && self.has_code("ERR")
             || self.has_code("CROSSSLOT")
+    }
+
+    /// Explains a server's refusal to read or write the restart marker.
+    pub(crate) fn of_marker(mut self) -> Self {
+        let needed = match self.reason.replace(Reason::ForbiddenMarker) {
+            Some(Reason::ForbiddenKey) => "~quorumlock:member",
+            _ => "+eval +get +set and ~quorumlock:member",
+        };
+        self.explained(&format!(
+            "restarts cannot be detected without {needed}: grant that, or accept a second holder \
+             after a restart with the restart mode `off`"
+        ))
+    }
+
+    /// Whether no restart marker can be kept on the server.
+    pub(crate) fn forbids_marker(&self) -> bool {
+        self.reason == Some(Reason::ForbiddenMarker)
     }
 
     /// Whether the ACL forbids a record without which a failover would go unnoticed.

@@ -18,15 +18,13 @@ pub(crate) const FLUSH_KEY: &str = "quorumlock:flushed";
 pub(crate) const LINEAGE_KEY: &str = "quorumlock:lineage";
 pub(crate) const LINKS_KEY: &str = "quorumlock:links";
 pub(crate) const REPAIR_KEY: &str = "quorumlock:repair";
+/// Holds the hash of a loaded script, which identifies the process to users without `INFO`.
+pub(crate) const SCRIPT_KEY: &str = "quorumlock:script";
 /// The witness record that a repair writes, for all jobs.
 pub(crate) const WITNESS_KEY: &str = "quorumlock:periods";
 
 /// The records that all prefixes share, beside the marker.
 pub const RECORD_KEYS: [&str; 4] = [LINEAGE_KEY, REPAIR_KEY, WITNESS_KEY, CAUSE_KEY];
-/// What a client stores on a master while it waits for its admission.
-pub const ADMISSION_KEYS: [&str; 2] = [MARKER_KEY, REPAIR_KEY];
-/// What it also stores on a group. Even a read-only handle writes the first.
-pub const GROUP_KEYS: [&str; 3] = [CONFIRM_KEY, LINEAGE_KEY, LINKS_KEY];
 
 pub(crate) const CHANNEL_PREFIX: &[u8] = b"quorumlock:free:";
 pub(crate) const FLOOR_PREFIX: &str = "quorumlock:floor:";

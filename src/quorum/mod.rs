@@ -67,6 +67,8 @@ mod silence;
 mod slots;
 #[cfg(feature = "client")]
 pub(crate) mod status;
+#[cfg(feature = "client")]
+mod succession;
 mod tally;
 mod token;
 pub(crate) mod wait;
@@ -112,9 +114,9 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 #[doc(hidden)]
 pub use self::{
     admission::{
-        Admission, AdmissionConfig, Asked, Full, InvalidMarker, Known, MARKER_KEY, Marker,
-        MarkerEditor, MarkerError, MarkerState, Observation, Order, Reading, RestartPolicy, Rules,
-        RunId, ServerFacts, ServerTime, Verdict, View, Write,
+        Admission, AdmissionConfig, Asked, Full, HOLD_CHECK, InvalidMarker, Known, MARKER_KEY,
+        Marker, MarkerEditor, MarkerError, MarkerState, Observation, Order, ROLL_CALL, Reading,
+        RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Verdict, View, Write,
     },
     attempt::{Attempt, Transmit},
     cleanup::CleanupQueue,
@@ -166,5 +168,7 @@ pub(crate) use silence::Silence;
 #[cfg(feature = "client")]
 #[doc(hidden)]
 pub use status::Certainty;
+#[cfg(feature = "client")]
+pub(crate) use succession::{ReplicaCount, Succession};
 #[cfg(feature = "client")]
 pub(crate) use wait::split::{SplitAction, SplitRetry};

@@ -79,7 +79,7 @@ impl Certainty {
             since <= ServerTime::LONG_AGO || since.plus(period) <= seen.server.time
         };
         match marker {
-            Some(marker) if is_past(marker.since) => Self::Certain,
+            Some(marker) if marker.by_roll_call || is_past(marker.since) => Self::Certain,
             Some(_) => Self::Unknown,
             None if seen.server.uptime >= period => Self::Certain,
             None => Self::IfNew,
@@ -247,6 +247,7 @@ mod tests {
             run_id: server.run_id,
             since: server.time.minus(server.uptime),
             max_ttl: Duration::from_secs(max_ttl),
+            by_roll_call: false,
         };
         Observation::new(server, Some(marker))
     }
@@ -259,6 +260,7 @@ mod tests {
             max_ttl: Duration::from_secs(60),
             drift: Drift::default(),
             policy: RestartPolicy::Usual,
+            roll_call: crate::quorum::ROLL_CALL,
         };
         for (others, expected) in [
             (vec![emptied(1)], Unknown),

@@ -59,6 +59,11 @@ impl Run {
             requests.send(&mut cx.links[master], command, Replay::Always);
         }
 
+        // A lock is adopted by an extension, before its caller has it.
+        if extend.caller.is_some() && !extend.lock.is_active() {
+            cx.holds.add(&extend.lock, now);
+        }
+
         extend.lock.add_late_record(now);
         cx.sync_record(claim);
         Self {

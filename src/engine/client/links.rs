@@ -24,6 +24,8 @@ pub(crate) struct Links {
     voters: Vec<Voter>,
     /// Whether admission has no request pending.
     admission_idle: bool,
+    /// Whether only the end of a roll call is missing for a quorum.
+    in_roll_call: bool,
     quorum: usize,
     /// When the first tries to connect began.
     started: Moment,
@@ -49,6 +51,7 @@ impl Links {
             links: (0..quorum_config.masters).map(link).collect(),
             voters: vec![Voter::UNKNOWN; quorum_config.masters],
             admission_idle: true,
+            in_roll_call: false,
             quorum: quorum_config.quorum(),
             started: now,
             lead: 0,
@@ -85,6 +88,15 @@ impl Links {
     /// Whether a quorum may vote, or all masters have been tried.
     pub(crate) fn is_ready(&self, now: Moment) -> bool {
         self.is_settled() || self.voters(now).len() >= self.quorum
+    }
+
+    pub(crate) fn is_in_roll_call(&self) -> bool {
+        self.in_roll_call
+    }
+
+    /// Whether admission has an outcome, and is not just reading a master of a roll call again.
+    pub(crate) fn is_past_roll_call(&self, now: Moment) -> bool {
+        !self.in_roll_call && self.is_ready(now)
     }
 
     /// Returns why `master` cannot vote now, if so.
@@ -211,7 +223,8 @@ impl Links {
         Verdict::votes_from(verdicts, self.quorum, now)
     }
 
-    pub(super) fn set_voters(&mut self, voters: Vec<Voter>, idle: bool) {
+    pub(super) fn set_voters(&mut self, voters: Vec<Voter>, idle: bool, in_roll_call: bool) {
+        self.in_roll_call = in_roll_call;
         self.voters = voters;
         self.admission_idle = idle;
     }

@@ -14,11 +14,13 @@ mod advisory;
 mod batch;
 mod extend;
 mod gate;
+mod holds;
 mod link;
 mod links;
 mod operations;
 mod release;
 mod revalidation;
+mod roll_call;
 mod voter;
 mod watchdog;
 
@@ -35,7 +37,9 @@ use crate::master::NotifyMode;
 use crate::quorum::{MIN_TIMEOUT, Members, Moment, QuorumConfig, RttEstimator};
 use crate::telemetry::Telemetry;
 use gate::{Gate, Work};
+use holds::Holds;
 use operations::{Id, Operations, Running};
+use roll_call::RollCallQueue;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -66,6 +70,7 @@ pub(super) enum Event {
 
 pub(crate) struct Client {
     gate: Gate,
+    roll_call: RollCallQueue,
     operations: Operations,
     cx: Context,
 }
@@ -79,6 +84,7 @@ struct Context {
     quorum_config: QuorumConfig,
     links: Links,
     watchdog: Watchdog,
+    holds: Holds,
     /// Until then, an extension is at risk: it has failed, or this thread is overloaded.
     throttled_until: Moment,
     /// The moving average of an attempt's duration.
@@ -98,6 +104,7 @@ impl Client {
     ) -> Self {
         Self {
             gate: Gate::new(),
+            roll_call: RollCallQueue::new(settings.roll_call_limit()),
             operations: Operations::default(),
             cx: Context {
                 settings: Arc::clone(settings),
@@ -107,6 +114,7 @@ impl Client {
                 quorum_config: settings.quorum_config,
                 links: Links::new(settings, advisory, telemetry, now),
                 watchdog: Watchdog::new(settings.quorum_config.masters),
+                holds: Holds::default(),
                 throttled_until: Moment::ZERO,
                 rtt: RttEstimator::default(),
                 stale_records: VecDeque::new(),
@@ -117,6 +125,10 @@ impl Client {
 
     pub(super) fn links(&self) -> &Links {
         &self.cx.links
+    }
+
+    pub(super) fn holds(&self) -> &Holds {
+        &self.cx.holds
     }
 
     /// For what its socket does.
@@ -229,8 +241,8 @@ impl Client {
     }
 
     /// Takes admission's verdicts. It is `idle` if only time can change them.
-    pub(super) fn handle_verdicts(&mut self, voters: Vec<Voter>, idle: bool) {
-        self.cx.links.set_voters(voters, idle);
+    pub(super) fn handle_verdicts(&mut self, voters: Vec<Voter>, idle: bool, in_roll_call: bool) {
+        self.cx.links.set_voters(voters, idle, in_roll_call);
     }
 
     /// A new socket to `master` has completed its handshake.
@@ -243,6 +255,7 @@ impl Client {
     pub(super) fn handle_panic(&mut self) {
         self.cx.watchdog.lose_all();
         self.gate = Gate::new();
+        self.roll_call.clear();
         self.operations.clear();
     }
 
@@ -268,6 +281,9 @@ impl Client {
 
         self.gate.limit = self.cx.high_water_mark(now);
         self.catch_up(now);
+        while let Some(acquire) = self.roll_call.poll(&self.cx.links, now) {
+            self.enter(acquire.request.end(), Work::Delayed(acquire), now);
+        }
         while let Some(work) = self.gate.poll(&self.cx.links, now) {
             self.begin(work, now);
         }
@@ -308,6 +324,7 @@ impl Client {
     /// When something is due even if nothing arrives.
     pub(super) fn poll_timeout(&self, now: Moment) -> Moment {
         (self.gate.poll_timeout(now))
+            .min(self.roll_call.poll_timeout())
             .min(self.operations.poll_timeout())
             .min(self.cx.watchdog.poll_timeout(now))
             .min(self.cx.links.poll_timeout())
@@ -338,12 +355,17 @@ impl Client {
 
     fn begin(&mut self, work: Work, now: Moment) {
         match work {
-            Work::Acquire(acquire) if acquire.claim.is_ended() => {}
-            Work::Acquire(acquire) if acquire.request.fenced => {
+            Work::Acquire(acquire) | Work::Delayed(acquire) if acquire.claim.is_ended() => {}
+            Work::Acquire(acquire) if self.cx.links.is_in_roll_call() => {
+                self.roll_call.push(acquire, now)
+            }
+            Work::Acquire(acquire) | Work::Delayed(acquire) if acquire.request.fenced => {
                 self.gate.reserve();
                 self.cx.events.push_back(Event::Restore(acquire));
             }
-            Work::Acquire(acquire) => self.begin_attempt(acquire, None, now),
+            Work::Acquire(acquire) | Work::Delayed(acquire) => {
+                self.begin_attempt(acquire, None, now)
+            }
             Work::Extend(extend) if extend.lock.is_held_at(now) => self.start(now, |id, cx| {
                 Running::Extend(extend::Run::begin(id, extend, cx, now))
             }),

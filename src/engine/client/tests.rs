@@ -52,6 +52,7 @@ impl Fixture {
             max_ttl: TTL,
             drift: Drift::default(),
             policy: RestartPolicy::Off,
+            roll_call: crate::quorum::ROLL_CALL,
         };
         let settings = Settings {
             fence_jump: true,
@@ -84,7 +85,7 @@ impl Fixture {
             verdict: Verdict::Counts,
             ..Voter::UNKNOWN
         };
-        client.handle_verdicts(vec![voter; masters], true);
+        client.handle_verdicts(vec![voter; masters], true, false);
         Self {
             client,
             core,
@@ -123,7 +124,7 @@ impl Fixture {
         let links = self.client.links();
         let mut voters = Vec::from_iter((0..links.len()).map(|index| links.voter(index).clone()));
         change(&mut voters[master]);
-        self.client.handle_verdicts(voters, true);
+        self.client.handle_verdicts(voters, true, false);
     }
 
     /// The master comes back without its data, and is quarantined.
@@ -610,7 +611,9 @@ fn silent_replicas_are_named_while_the_marker_is_read_again() {
     let _attempt = fixture.acquire("a");
     assert_eq!(fixture.written(0), 3);
     fixture.reply(0, vec![Value::Okay, Value::Okay, Value::Int(0)]);
-    fixture.client.handle_verdicts(vec![Voter::UNKNOWN], false);
+    fixture
+        .client
+        .handle_verdicts(vec![Voter::UNKNOWN], false, false);
     let fault = fixture
         .client
         .links()

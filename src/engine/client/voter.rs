@@ -16,6 +16,7 @@ pub(crate) struct Voter {
     pub(crate) max_ttl: Duration,
     /// The only master is a replicated group, which clients never take for a new one.
     pub(crate) is_sole_group: bool,
+    pub(crate) is_in_roll_call: bool,
     /// A grant counts only if this check succeeds after it.
     pub(crate) grant_check: Option<Arc<AdmissionCheck>>,
 }
@@ -27,6 +28,7 @@ impl Voter {
         cause: QuarantineCause::Unknown,
         max_ttl: Duration::ZERO,
         is_sole_group: false,
+        is_in_roll_call: false,
         grant_check: None,
     };
 
@@ -55,6 +57,13 @@ impl Voter {
             }
             Verdict::Counts | Verdict::Unwatched | Verdict::QuarantinedUntil(_) => return Ok(()),
             Verdict::Undecided { until: None } => return Err(Fault::new(FaultKind::NotAdmitted)),
+            Verdict::Undecided { until: Some(end) } if self.is_in_roll_call => (
+                FaultKind::NotAdmitted,
+                format!(
+                    "it had no restart marker, and waits another {:.1?} for holders of lost locks",
+                    now.until(end)
+                ),
+            ),
             Verdict::Undecided { until: Some(end) } => (
                 FaultKind::NotAdmitted,
                 format!(
@@ -67,6 +76,7 @@ impl Voter {
                 let is_specific = |fault: &&Fault| {
                     matches!(fault.kind(), FaultKind::Unconfirmed | FaultKind::Redirected)
                         || fault.forbids_lineage()
+                        || fault.forbids_marker()
                 };
                 if let Some(fault) = self.fault.as_ref().filter(is_specific) {
                     return Err(fault.clone());

@@ -7,12 +7,13 @@ use crate::error::{Error, ErrorKind};
 use crate::master::prefixed_record_of;
 use crate::master::{Key, Keys};
 use crate::quorum::{
-    BadInput, Fence, Lease, Members, RestartPolicy, Verdict, check_key, sort_keys,
+    BadInput, Fence, Lease, Members, Moment, RestartPolicy, Verdict, check_key, sort_keys,
 };
 use crate::sys::random;
 use crate::sys::{clock, lock};
 use crate::telemetry::Telemetry;
 use std::fmt;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -43,6 +44,8 @@ pub(crate) struct Core {
     pub(crate) attempts: Mutex<Attempts>,
     /// Whether each master may vote, as the restart protection last decided.
     pub(in crate::engine) verdicts: Mutex<Vec<Verdict>>,
+    /// When the latest roll call held up requests. It ends at [`Moment::MAX`] while it lasts.
+    pub(in crate::engine) roll_call: Mutex<Range<Moment>>,
     #[cfg(feature = "testing")]
     pub(crate) held_locks: super::held_locks::HeldLocks,
     pub(in crate::engine) requests: UnboundedSender<Message>,
@@ -73,6 +76,7 @@ impl Core {
             telemetry: Telemetry::new(addresses.iter().cloned()),
             attempts: Mutex::default(),
             verdicts: Mutex::new(vec![verdict; addresses.len()]),
+            roll_call: Mutex::new(Moment::ZERO..Moment::ZERO),
             addresses,
             #[cfg(feature = "testing")]
             held_locks: Default::default(),
@@ -174,6 +178,13 @@ impl Core {
         let verdicts = lock(&self.verdicts);
         let now = clock::now();
         Vec::from_iter(verdicts.iter().map(|verdict| Membership::of(*verdict, now)))
+    }
+
+    /// How much of the time in `span` the latest roll call has taken.
+    pub(in crate::engine) fn time_in_roll_call(&self, span: Range<Moment>) -> Duration {
+        let roll_call = lock(&self.roll_call);
+        let from = roll_call.start.max(span.start);
+        from.until(roll_call.end.min(span.end))
     }
 
     /// Attaches each master's index and address to its answer.

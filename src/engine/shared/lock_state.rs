@@ -171,6 +171,14 @@ impl LockState {
         self.update(|hold| hold.is_held(now))
     }
 
+    /// Whether its holder may still be at work: it is within its validity, even if it is lost.
+    pub(in crate::engine) fn is_relied_on(&self, now: Moment) -> bool {
+        self.update(|hold| {
+            let is_rolled_back = self.claim.is_ended() && hold.loss().is_none();
+            !hold.is_ended() && !is_rolled_back && now < hold.valid_until()
+        })
+    }
+
     pub(crate) fn remaining(&self) -> Duration {
         if self.core.is_forked() {
             return Duration::ZERO;

@@ -56,6 +56,8 @@ queries! {
     /// Waits until a quorum may vote, and up to `grace` for the rest. Returns two masters that are
     /// the same server, if there are any.
     Connected = connected(grace: Duration) -> Option<(usize, usize)>;
+    /// Waits for the end of a roll call, if one is running.
+    AfterRollCall = after_roll_call() -> ();
     /// Waits until no cleanup is pending, at most for `limit`.
     Drain = drain(limit: Duration) -> PendingCleanup;
     /// Reads each `(master, key)` of `targets`. Returns by `deadline`.

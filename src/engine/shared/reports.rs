@@ -31,7 +31,8 @@ pub struct Attempts {
 pub enum Membership {
     /// Its grants count.
     Member,
-    /// Its grants count, but restarts or failovers go unnoticed: the check is forbidden there, or turned off.
+    /// Its grants count, but restarts or failovers can go unnoticed: the check is turned off, or the
+    /// server hides its process.
     Unwatched,
     /// It may have lost locks, as in a restart or failover, so its grants do not count yet.
     Quarantined {
@@ -45,7 +46,7 @@ pub enum Membership {
     },
     /// Its restart marker is invalid or has another maximum TTL; its faults say which.
     BadMarker,
-    /// It is not connected, or did not answer.
+    /// It is not connected, did not answer, or forbids its restart marker.
     Unknown,
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct Settings {
     pub(crate) is_max_ttl_stated: bool,
     /// How each master is replicated.
     pub(crate) groups: Vec<Arc<Group>>,
-    /// Whether each grant is followed by a read of the restart marker.
+    /// Whether any loss of a marker starts a quarantine, and each grant checks the replication ID.
     pub(crate) watchful: bool,
     /// Whether tokens may jump to the clock after a loss.
     pub(crate) fence_jump: bool,
@@ -28,4 +28,16 @@ pub(crate) struct Settings {
     pub(crate) identify: bool,
     pub(crate) prefix: Vec<u8>,
     pub(crate) retry: Retry,
+}
+
+impl Settings {
+    /// How long a request waits for a roll call at most. That allows for a second one, as after
+    /// another flush.
+    pub(crate) fn roll_call_limit(&self) -> Duration {
+        let one = self
+            .admission
+            .roll_call
+            .saturating_add(self.connect_timeout);
+        one.saturating_mul(2)
+    }
 }

@@ -5,7 +5,7 @@ use crate::answer::Answer;
 use crate::engine::client::{
     Client, Command, Counters, Encoded, Link, Links, Replay, ReplyTo, Status, Voter,
 };
-use crate::engine::shared::{Acquire, Claim, Core, until};
+use crate::engine::shared::{Acquire, Claim, Core, LockState, until};
 use crate::master::{Connected, Endpoint, Fault, FaultKind, Group, NotifyMode};
 use crate::quorum::{Members, Moment, QuorumConfig};
 use crate::sys::clock;
@@ -116,8 +116,8 @@ impl TaskContext {
         self.link(master).delete(claim, notify, None, clock::now());
     }
 
-    pub(super) fn handle_verdicts(&self, voters: Vec<Voter>, idle: bool) {
-        self.client().handle_verdicts(voters, idle);
+    pub(super) fn handle_verdicts(&self, voters: Vec<Voter>, idle: bool, in_roll_call: bool) {
+        self.client().handle_verdicts(voters, idle, in_roll_call);
     }
 
     pub(super) fn begin_attempt(&self, acquire: Acquire, counters: Counters) {
@@ -139,6 +139,29 @@ impl TaskContext {
 
     pub(super) fn links(&self) -> Ref<'_, Links> {
         Ref::map(self.client.borrow(), Client::links)
+    }
+
+    /// When the oldest lock was granted on which a caller still relies.
+    pub(super) fn oldest_hold(&self) -> Option<Moment> {
+        let client = self.client.borrow();
+        let (since, _) = client.holds().iter(clock::now()).next()?;
+        Some(since)
+    }
+
+    /// The locks on which callers still rely.
+    pub(super) fn holds(&self) -> Vec<Arc<LockState>> {
+        let client = self.client.borrow();
+        let holds = client.holds().iter(clock::now());
+        holds.map(|(_, lock)| lock).collect()
+    }
+
+    /// Waits for the end of a roll call, if one is running.
+    pub(super) async fn after_roll_call(&self) {
+        if self.links().is_in_roll_call() {
+            let deadline = clock::now().plus(self.core.settings.roll_call_limit());
+            let done = || self.links().is_past_roll_call(clock::now());
+            self.wait_until(deadline, done).await;
+        }
     }
 
     /// Waits until `done` holds, at most until `deadline`.

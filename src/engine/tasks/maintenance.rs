@@ -57,7 +57,7 @@ impl Maintenance {
     }
 
     async fn diagnose_with(&self, editor: MarkerEditor, policy: RestartPolicy) -> Vec<Diagnosis> {
-        let mut state = self.survey(editor, policy).await;
+        let mut state = self.survey(editor.without_roll_call(), policy).await;
         let masters = 0..self.engine.quorum_config.masters;
         let now = clock::now();
 
@@ -118,6 +118,8 @@ impl Maintenance {
                 .can_have_rival()
                 .then(records_links),
             needs_repair: match state.readmission(master) {
+                // Its first fenced lock starts the counters at the clock.
+                Some(_) if admitted.is_some_and(|marker| marker.by_roll_call) => false,
                 Some(admission) => !self.repairs.is_repaired(master, &admission).await,
                 None => false,
             },
@@ -183,10 +185,10 @@ impl Maintenance {
             }
         }
 
-        // Masters that are all new first go through the steps of a new deployment.
+        // If none is a member, the operator also says that they are new.
         let state = self.survey(editor, RestartPolicy::Usual).await;
         let writes: &[Write] = match state.machine.is_new() {
-            true => &[Write::Claim, Write::Commit, Write::AdmitByHand],
+            true => &[Write::DeclareNew, Write::AdmitByHand],
             false => &[Write::AdmitByHand],
         };
 
@@ -195,7 +197,7 @@ impl Maintenance {
                 self.check_max_ttl(old)?;
             }
             // Clients would quarantine a promoted server whose marker comes without its lineage.
-            if let Some(refusal) = old.lineage_refusal.clone().filter(Fault::forbids_lineage) {
+            if let Some(refusal) = old.refusal.clone().filter(Fault::forbids_lineage) {
                 return Err(refusal);
             }
 

@@ -80,6 +80,7 @@ impl Tasks {
             };
             engine.spawn(async move |_| supervisor.run_connection().await);
             tasks.spawn(async move |tasks| tasks.admission.run_watch(master).await);
+            tasks.spawn(async move |tasks| tasks.admission.run_hold_checks(master).await);
             tasks.spawn(async move |tasks| tasks.subscriptions.run_subscriber(master).await);
         }
         tasks
@@ -118,6 +119,7 @@ impl Tasks {
             Settled(limit) => tasks.engine.settled(limit),
             Reachable() => tasks.engine.reachable(),
             Connected(grace) => tasks.engine.connected(grace),
+            AfterRollCall() => tasks.engine.after_roll_call(),
             Drain(limit) => tasks.drain(limit),
             Read(targets, timeout, deadline) => inspect::read(&tasks.engine, &targets, timeout, deadline),
             ReadPromptly(targets, timeout, grace, deadline) => inspect::read_promptly(&tasks.engine, &targets, timeout, grace, deadline),

@@ -14,7 +14,8 @@ use crate::master::{
     Fault, FaultKind, WITNESS_KEY, ask, period_record, period_record_of, was_recorded,
 };
 use crate::quorum::{
-    MAX_TIMEOUT, Marker, PeriodCheck, PeriodReply, PeriodStart, PeriodStep, ServerTime,
+    MAX_TIMEOUT, Marker, PeriodCheck, PeriodReply, PeriodStart, PeriodStep, RestartPolicy,
+    ServerTime,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -139,8 +140,8 @@ fn period_reply(
     }
 
     Ok(match (membership, marker) {
-        (Membership::Unwatched, _) => PeriodReply::Unrecorded,
-        (Membership::Member, Some(Value::BulkString(marker))) => {
+        _ if engine.core.settings.admission.policy == RestartPolicy::Off => PeriodReply::Unrecorded,
+        (Membership::Member | Membership::Unwatched, Some(Value::BulkString(marker))) => {
             let marker = Marker::parse(&marker).map(|marker| as_witness(marker, &proofs));
             without_record(engine, marker.ok(), start)
         }

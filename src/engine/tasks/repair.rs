@@ -26,7 +26,7 @@ use crate::engine::shared::{Core, Membership, until};
 use crate::master::commands::parse;
 use crate::master::commands::scan::Page;
 use crate::master::restart::repair::{Repaired, admission_of, earlier_floor};
-use crate::master::{Fault, FaultKind, REPAIR_KEY, Reason, ask, swap, swapped};
+use crate::master::{Fault, FaultKind, REPAIR_KEY, Reason, ask, swap, swapped, time_or_own};
 use crate::quorum::{CopyStage, Fence, Marker, Moment, RepairStep, RestartPolicy, ServerTime};
 use crate::sys::clock;
 use futures_util::future::{join_all, select};
@@ -225,6 +225,8 @@ impl Repairs {
         let engine = &self.engine;
         let all = engine.core.all_masters();
 
+        engine.after_roll_call().await;
+
         // With its loss accepted, a single master has nothing to copy or check.
         if accept_loss && all.len() == 1 || !is_worth_waiting(&engine.core.memberships()) {
             return None;
@@ -266,7 +268,7 @@ impl Repairs {
                 .repair(master, Initiator::Operator { accept_loss })
                 .await?
             {}
-            self.check_watched(master).and(periods)
+            periods
         };
         let repaired = self.engine.on_each(all, repair).await;
         if all.len() == 1 || !repaired.iter().all(Answer::is_granted) {
@@ -348,15 +350,6 @@ impl Repairs {
         })
     }
 
-    /// Fails for a master whose data losses go unnoticed.
-    fn check_watched(&self, master: usize) -> Result<(), Fault> {
-        if self.admission.admission(master).is_none() {
-            let detail = "it is unwatched, so a restart can be neither waited out nor detected";
-            return Err(Fault::with_detail(FaultKind::Unrepaired, detail));
-        }
-        Ok(())
-    }
-
     /// Repairs `target` if it needs it. Returns `false` if another client has taken over.
     async fn repair(&self, target: usize, initiator: Initiator) -> Result<bool, Fault> {
         let masters = self.engine.quorum_config.masters;
@@ -403,7 +396,7 @@ impl Repairs {
     }
 
     /// Records a finished repair, unless the record says as much.
-    async fn raise_record(
+    pub(super) async fn raise_record(
         &self,
         master: usize,
         admission: &str,
@@ -435,10 +428,8 @@ impl Repairs {
         let (recorded, earlier_floor) = match self.admission.readmission(master) {
             Some(admission) => {
                 let records = self.read_records(master).await?;
-                (
-                    self.handle_records(master, &admission, &records),
-                    earlier_floor(&records, &admission),
-                )
+                let recorded = self.record_start(master, &admission, &records).await?;
+                (recorded, earlier_floor(&records, &admission))
             }
             None => {
                 let all = Some(Repaired::default());
@@ -452,7 +443,32 @@ impl Repairs {
         })
     }
 
-    /// Identifies a voting master's data. An unwatched master is assumed never to lose any.
+    /// As [`handle_records`](Self::handle_records), but first [starts](Self::start_counters) the
+    /// counters if that is due. `None` if the master fails to answer.
+    async fn record_start(
+        &self,
+        master: usize,
+        admission: &Arc<str>,
+        records: &[Value],
+    ) -> Option<Recorded> {
+        let recorded = self.handle_records(master, admission, records);
+        if recorded.own.is_some() || !self.admission.marker(master)?.by_roll_call {
+            return Some(recorded);
+        }
+
+        let time = time_or_own(self.engine.query(master, ask(&[b"TIME"])).await).ok()?;
+        let Some(repaired) = self.start_counters(master, admission, records, time) else {
+            return Some(recorded);
+        };
+        // Without the record, the next client starts at a later floor, which is safe.
+        drop(self.raise_record(master, admission, repaired).await);
+        Some(Recorded {
+            all: Some(repaired),
+            own: Some(repaired),
+        })
+    }
+
+    /// Identifies a voting master's data. Without restart detection, it is assumed never to lose any.
     fn source_id(&self, master: usize) -> Option<Arc<str>> {
         let votes = self.engine.links().usable(clock::now()).contains(master);
         let address = || Arc::clone(&self.engine.core.addresses[master]);
@@ -494,14 +510,10 @@ fn name_permission(answers: Vec<Answer>) -> Vec<Answer> {
 }
 
 /// Whether time alone will let another master vote. An undecided one may depend on a master that
-/// is down or unwatched, and then the repair fails anyway.
+/// is down, and then the repair fails anyway.
 fn is_worth_waiting(masters: &[Membership]) -> bool {
-    let has_failed = |membership: &Membership| {
-        matches!(
-            membership,
-            Membership::Unknown | Membership::BadMarker | Membership::Unwatched
-        )
-    };
+    let has_failed =
+        |membership: &Membership| matches!(membership, Membership::Unknown | Membership::BadMarker);
     masters.iter().any(|membership| match membership {
         Membership::Quarantined { .. } => true,
         Membership::Undecided { .. } => !masters.iter().any(has_failed),

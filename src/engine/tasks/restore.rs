@@ -20,8 +20,8 @@ use crate::engine::client::{Command, Counters, Replay};
 use crate::master::commands::counters::storage_of;
 use crate::master::commands::parse;
 use crate::master::restart::repair::earlier_floor;
-use crate::master::{Key, Keys, ask, note_of, server_time};
-use crate::quorum::{Members, Moment};
+use crate::master::{Key, Keys, ask, note_of, time_or_own};
+use crate::quorum::{Members, Moment, ServerTime};
 use crate::sys::clock;
 use redis::Value;
 use std::cell::RefCell;
@@ -227,7 +227,7 @@ impl Run<'_> {
             {
                 // The replies are the counters, any floors, one note per key, two repair
                 // records, and the time.
-                let time = values.pop().as_ref().and_then(server_time);
+                let time = time_or_own(parse::into_result(values.pop())).ok();
                 readings.clock = readings
                     .clock
                     .max(time.and_then(|time| restorer.repairs.floor_at(time)));
@@ -235,8 +235,8 @@ impl Run<'_> {
                 let records = values.split_off(values.len().saturating_sub(2));
                 let notes = values.split_off(values.len().saturating_sub(self.keys.len()));
                 readings.earlier = readings.earlier.max(earlier_floor(&records, admission));
-                let recorded = restorer.repairs.handle_records(master, admission, &records);
-                intact = readings.record_notes(master, &notes, admission, recorded.own.is_some());
+                let is_repaired = self.is_repaired(master, admission, &records, time);
+                intact = readings.record_notes(master, &notes, admission, is_repaired);
             }
 
             readings.recorded = restorer.repairs.floor.get();
@@ -252,6 +252,36 @@ impl Run<'_> {
             }
         }
         readings
+    }
+
+    /// Whether `master` has all its counters by its `records`, or because they start at `time`.
+    fn is_repaired(
+        &self,
+        master: usize,
+        admission: &Arc<str>,
+        records: &[Value],
+        time: Option<ServerTime>,
+    ) -> bool {
+        let repairs = &self.restorer.repairs;
+        if repairs
+            .handle_records(master, admission, records)
+            .own
+            .is_some()
+        {
+            return true;
+        }
+        let start = |time| repairs.start_counters(master, admission, records, time);
+        let Some(repaired) = time.and_then(start) else {
+            return false;
+        };
+
+        let repairs = Rc::clone(repairs);
+        let admission = Arc::clone(admission);
+        self.restorer.engine.spawn(async move |_| {
+            // Without the record, the next client starts at a later floor, which is safe.
+            drop(repairs.raise_record(master, &admission, repaired).await);
+        });
+        true
     }
 
     /// Raises the counters on the `lost` masters, and returns those that confirmed it or needed nothing.

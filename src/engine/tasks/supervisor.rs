@@ -3,7 +3,8 @@
 //! A socket is replaced when it breaks, when a reply shows that it leads to the wrong server, and
 //! when it stays silent while a new one completes its handshake. That race distinguishes a dead path
 //! from a slow server, which would answer the old socket first. Every connect resolves the name, or
-//! finds the primary of a group, anew.
+//! finds the primary of a group, anew. That is also how a client leaves a primary that was replaced,
+//! but still answers.
 //!
 //! A replaced socket usually stays silent, so neither `close` nor dropping the handle waits for it.
 //! The thread does, for a few seconds after the last handle.
@@ -11,10 +12,11 @@
 use super::TaskContext;
 use super::admission::AdmissionDriver;
 use crate::config::group::Node;
-use crate::engine::client::{Encoded, Replay, Status};
+use crate::engine::client::{Command, Encoded, Replay, Status};
 use crate::engine::shared::until;
-use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask};
-use crate::quorum::{ErrorClass, Moment, Retry};
+use crate::master::commands::parse;
+use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask, links};
+use crate::quorum::{ErrorClass, Moment, Retry, Succession};
 use crate::sys::{clock, random};
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
@@ -213,6 +215,7 @@ impl Supervisor {
         let mut failed_over =
             Box::pin(group.failed_over(endpoint, socket.primary.as_ref(), timeout));
         let mut moved = Box::pin(group.follow_cluster(socket.connected.connection.clone()));
+        let mut succeeded = Box::pin(self.find_successor(socket));
         let mut replacement = None;
 
         loop {
@@ -231,6 +234,10 @@ impl Supervisor {
                 () = &mut closed => return (Fault::new(FaultKind::ConnectionLost), None),
                 fault = &mut failed_over => return (fault, None),
                 fault = &mut moved => return (fault, None),
+                next = &mut succeeded => {
+                    let detail = "its name now leads to another server";
+                    return (Fault::with_detail(FaultKind::Redirected, detail), Some(next));
+                }
                 Some(next) = OptionFuture::from(replacement.as_mut()), if engine.links()[master].is_up() => {
                     return (Fault::new(FaultKind::Unresponsive), Some(next));
                 }
@@ -258,6 +265,36 @@ impl Supervisor {
 
             // The socket has answered, so it needs no replacement.
             replacement = None;
+        }
+    }
+
+    /// Returns a socket to another process, once a replica is missing and the master's name leads there.
+    async fn find_successor(&self, socket: &Socket) -> Socket {
+        let engine = &self.engine;
+        let own = &socket.connected.identity;
+        let Some(first) = own
+            .replicas
+            .filter(|_| engine.group(self.master).follows_name())
+        else {
+            return std::future::pending().await;
+        };
+
+        let mut succession = Succession::default();
+        succession.handle_count(first);
+        loop {
+            sleep(succession.interval(engine.core.settings.admission.max_ttl)).await;
+
+            let info = Command::one(ask(&[b"INFO", b"replication"]));
+            let reply = engine.observe(self.master, info).await;
+            let count = reply.as_ref().and_then(parse::text).and_then(links::count);
+
+            if count.is_some_and(|count| succession.handle_count(count))
+                && let Ok(next) = self.open().await
+                && next.connected.objection.is_none()
+                && next.connected.identity.run_id != own.run_id
+            {
+                return next;
+            }
         }
     }
 

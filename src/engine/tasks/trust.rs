@@ -7,7 +7,7 @@ use super::admission::AdmissionDriver;
 use crate::engine::client::Command;
 use crate::engine::shared::Trust;
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{Certainty, Members, Moment, RestartPolicy};
+use crate::quorum::{Certainty, MarkerState, Members, Moment, RestartPolicy};
 use crate::sys::clock;
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -71,33 +71,41 @@ pub(super) async fn known(
     let is_read_only = engine.core.settings.admission.policy == RestartPolicy::ReadOnly;
     let vote = || engine.links().check_voter(master, since);
 
-    // The read may have overtaken the admission of a new connection.
-    let is_pending = |fault: Fault| fault.kind() == FaultKind::NotAdmitted;
-    let is_decided = || !vote().is_err_and(is_pending) || engine.links().is_settled();
-    engine
-        .wait_until(engine.connect_deadline(), is_decided)
-        .await;
+    // A failed check has the marker read again, which may begin a roll call. Its outcome then decides.
+    for _ in 0..2 {
+        // The read may have overtaken the admission of a new connection.
+        let is_pending = |fault: Fault| fault.kind() == FaultKind::NotAdmitted;
+        let is_decided = || !vote().is_err_and(is_pending) || engine.links().is_settled();
+        engine
+            .wait_until(engine.connect_deadline(), is_decided)
+            .await;
+        engine.after_roll_call().await;
 
-    // The read needs the check that would follow a grant. A read-only handle makes that check even
-    // where a grant would go without.
-    let check = match vote() {
-        Err(fault) if is_read_only || fault.kind() == FaultKind::BadMarker => return None,
-        Err(fault) => return Some(Trust::failed(fault)),
-        Ok(()) if is_read_only => admission.continuity_check(master),
-        Ok(()) => admission.grant_check(master),
-    };
-    let Some(check) = check else {
-        return Some(Trust::INTACT);
-    };
+        // The read needs the check that would follow a grant. A read-only handle also checks the
+        // replication ID where a grant would not.
+        let check = match vote() {
+            Err(fault) if is_read_only || fault.kind() == FaultKind::BadMarker => return None,
+            // Only clients without restart detection lock there, and they count every grant.
+            Err(fault) if fault.forbids_marker() => None,
+            Err(fault) => return Some(Trust::failed(fault)),
+            Ok(()) if is_read_only => admission.continuity_check(master),
+            Ok(()) => admission.grant_check(master),
+        };
+        let Some(check) = check else {
+            return Some(Trust::INTACT);
+        };
 
-    match engine
-        .request(master, Command::Checked(Vec::new(), Some(check)))
-        .await
-    {
-        Ok(_) => Some(Trust::INTACT),
-        Err(fault) if fault.kind() == FaultKind::NotAdmitted => None,
-        Err(fault) => Some(Trust::failed(fault)),
+        let checked = Command::Checked(Vec::new(), Some(check));
+        match engine.request(master, checked).await {
+            Ok(_) => return Some(Trust::INTACT),
+            Err(fault) if fault.kind() != FaultKind::NotAdmitted => {
+                return Some(Trust::failed(fault));
+            }
+            Err(_) if is_read_only => return None,
+            Err(_) => admission.recheck_admission(master),
+        }
     }
+    None
 }
 
 /// Judges `masters` by their present markers.
@@ -115,12 +123,13 @@ async fn survey(admission: &AdmissionDriver, masters: Members, since: Moment) ->
             Ok(snapshot) => {
                 let mut seen = snapshot.observation();
                 // The server does not say when it was flushed, so assume that it was just now.
-                if seen.marker.is_none() && snapshot.was_flushed() {
+                let is_unmarked = seen.marker.is_none_or(|it| it.state == MarkerState::Fresh);
+                if is_unmarked && snapshot.was_flushed() {
                     seen.server.uptime = Duration::ZERO;
                 }
                 Ok(seen)
             }
-            // Such a master always votes.
+            // Only clients without restart detection lock there, and they count every grant.
             Err(fault) if fault.is_unsupported() => Err(Trust::INTACT),
             Err(fault) => Err(Trust::failed(fault)),
         }

@@ -10,7 +10,7 @@ use crate::master::commands::parse;
 use crate::master::net::connect::field_text;
 use crate::master::net::transport::Connection;
 use crate::master::{Fault, LINKS_KEY, Script, ask};
-use crate::quorum::{ReplicaLine, Replication, must_stay, stable_hash};
+use crate::quorum::{ReplicaCount, ReplicaLine, Replication, must_stay, stable_hash};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
@@ -124,6 +124,23 @@ fn replica_line(line: &str, counts_late: bool) -> Option<ReplicaLine> {
     })
 }
 
+/// Counts the replicas in this section of `INFO`; `None` if it says nothing about them.
+pub(crate) fn count(replication: &str) -> Option<ReplicaCount> {
+    /// A replica acknowledges once a second, but a silent one stays listed for a minute.
+    const MAX_LAG_SECONDS: u64 = 2;
+
+    let connected: usize = field_text(replication, "connected_slaves")?.parse().ok()?;
+    let is_behind = |line: &&str| {
+        let lag = line.rsplit_once(",lag=").map(|(_, lag)| lag.trim());
+        lag.and_then(|lag| lag.parse().ok()) > Some(MAX_LAG_SECONDS)
+            || replica_line(line, false).is_some_and(|replica| !replica.is_online)
+    };
+    Some(ReplicaCount {
+        current: connected.saturating_sub(replication.lines().filter(is_behind).count()),
+        has_backlog: field_text(replication, "repl_backlog_active") == Some("1"),
+    })
+}
+
 /// Whether a service hides its links: neither reading around a confirmed write shows any.
 pub(crate) fn are_hidden(before: &Replication, after: &Replication) -> bool {
     [before, after].iter().all(|reading| {
@@ -172,6 +189,18 @@ mod tests {
             (ids(&list), age(&list)),
             (vec![4, 7], Some(Duration::from_secs(3)))
         );
+    }
+
+    #[test]
+    fn a_replica_is_current_only_while_it_is_online_and_acknowledges() {
+        let info = "connected_slaves:3\r\n\
+                    slave0:ip=a,port=1,state=online,offset=9,lag=1\r\n\
+                    slave1:ip=b,port=1,state=online,offset=4,lag=17\r\n\
+                    slave2:ip=c,port=1,state=wait_bgsave,offset=0,lag=0\r\n\
+                    repl_backlog_active:1\r\n";
+        let counted = count(info).unwrap();
+        assert_eq!((counted.current, counted.has_backlog), (1, true));
+        assert_eq!(count("role:master\r\n"), None);
     }
 
     #[test]

@@ -57,6 +57,11 @@ impl Group {
         self.config.replicas.unwrap_or(0)
     }
 
+    /// Whether only its name leads to a new primary, and an old one can still grant locks.
+    pub(crate) fn follows_name(&self) -> bool {
+        self.config.topology == Topology::Single && !self.confirms()
+    }
+
     pub(crate) fn is_cluster(&self) -> bool {
         self.config.topology == Topology::Cluster
     }

@@ -5,7 +5,7 @@
 //! changes when a master votes.
 
 use super::snapshot::Snapshot;
-use crate::quorum::{Marker, MarkerState, ServerTime};
+use crate::quorum::{Marker, MarkerState, RunId, ServerTime};
 use std::fmt;
 use std::time::Duration;
 
@@ -45,10 +45,13 @@ pub enum QuarantineCause {
     UnrecordedReplication,
     /// The client that began the quarantine has recorded no cause.
     Unknown,
+    /// The script that identifies its process to users without `INFO` is gone. It has restarted,
+    /// failed over, or run `SCRIPT FLUSH`.
+    MissingScript,
 }
 
 /// Each cause with its stored name and its text.
-const CAUSES: [(QuarantineCause, &str, &str); 11] = {
+const CAUSES: [(QuarantineCause, &str, &str); 12] = {
     use QuarantineCause as Cause;
     [
         (Cause::Restart, "restart", "after a restart"),
@@ -82,6 +85,11 @@ const CAUSES: [(QuarantineCause, &str, &str); 11] = {
             "unrecorded",
             "because its replication history is unknown",
         ),
+        (
+            Cause::MissingScript,
+            "script",
+            "after a restart, failover or SCRIPT FLUSH",
+        ),
     ]
 };
 
@@ -95,8 +103,16 @@ impl QuarantineCause {
         let stored = old.observation().marker;
         let stored = stored.filter(|marker| marker.state == MarkerState::Member);
         let mut members = stored.iter().chain(&remembered);
-        if members.any(|marker| marker.run_id != report.facts.run_id) {
+        let is_named = |marker: &Marker| report.run_id.is_some() && marker.run_id != RunId::HIDDEN;
+        if members.any(|marker| is_named(marker) && !old.is_process_of(*marker)) {
             return Self::of_another_process(old);
+        }
+        if old.script.shows_a_restart() {
+            return Self::MissingScript;
+        }
+        // A user without `INFO` has written it, and this one cannot ask for the script.
+        if stored.is_some_and(|marker| marker.run_id != report.facts.run_id) {
+            return Self::Unknown;
         }
         if let Some(marker) = stored.filter(|_| old.observation().lineage_changed) {
             return Self::of_another_lineage(old, marker);

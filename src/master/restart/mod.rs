@@ -4,4 +4,5 @@ pub(super) mod cause;
 pub(super) mod check;
 pub(crate) mod marker;
 pub(crate) mod repair;
+pub(crate) mod script;
 pub(crate) mod snapshot;

@@ -2,6 +2,7 @@
 //!
 //! `marker.rs` explains the marker and the lineage.
 
+use super::script::ScriptEvidence;
 use crate::master::{Fault, MarkerCheck, QuarantineCause, ServerReport, links};
 use crate::quorum::{GroupEvidence, Marker, Observation, Process};
 use std::time::Duration;
@@ -15,11 +16,16 @@ pub(crate) struct Snapshot {
     pub(crate) stored: [Vec<u8>; 4],
     /// The keys of as many of those as this master has.
     pub(crate) keys: Vec<Vec<u8>>,
-    /// Why a promoted server cannot record its replication ID.
-    pub(crate) lineage_refusal: Option<Fault>,
+    /// Why some restarts or failovers would go unnoticed: the server hides its process, or was
+    /// promoted and cannot record its replication ID.
+    pub(crate) refusal: Option<Fault>,
+    pub(crate) script: ScriptEvidence,
+    /// Its marker's key exists and is empty, which is how `masters start` declares a plain server new.
+    pub(crate) has_blank_marker: bool,
     /// Whether its URL has `replicas`.
     pub(crate) is_group: bool,
-    /// Whether a group's primary may have had a rival since its records were written.
+    /// Whether a group's primary may have had a rival since its records were written, or a script
+    /// shows that they are about another process.
     pub(crate) may_be_replaced: bool,
     /// The age of its youngest replication link.
     pub(crate) link_age: Option<Duration>,
@@ -40,7 +46,9 @@ impl Snapshot {
             report,
             stored,
             keys,
-            lineage_refusal: None,
+            refusal: None,
+            script: ScriptEvidence::default(),
+            has_blank_marker: false,
             is_group,
             may_be_replaced: false,
             link_age: None,
@@ -53,6 +61,8 @@ impl Snapshot {
         let mut seen = Observation::new(self.report.facts, Marker::parse(&self.stored[0]).ok());
         seen.never_deleted = self.report.never_deleted;
         seen.has_expiring_keys = self.report.has_expiring_keys;
+        seen.replicated = self.report.replicated;
+        seen.is_declared_new = self.has_blank_marker || self.is_declared_new();
 
         let may_be_replaced = self.may_be_replaced;
         seen.lineage_changed =
@@ -73,7 +83,7 @@ impl Snapshot {
     }
 
     /// Whether `masters start` has started this primary, and no client has given it a marker since.
-    pub(crate) fn is_declared_new(&self) -> bool {
+    fn is_declared_new(&self) -> bool {
         self.stored[1].strip_prefix(b"new ") == Some(self.replication_id())
     }
 
@@ -127,9 +137,10 @@ impl Snapshot {
         let marker = self.observation().marker?;
         let stage = marker.state.as_str();
         let since = marker.since.as_millis();
+        let flag = if marker.by_roll_call { "0" } else { "" };
         let check = MarkerCheck {
             key: self.keys[0].clone(),
-            text: format!("{stage} {} {since} ", marker.run_id),
+            text: format!("{stage} {} {since} {flag}", marker.run_id),
             replication_id: self.report.replication_id.clone(),
             syncs: self.recorded_syncs(),
         };
@@ -155,7 +166,8 @@ impl Snapshot {
     pub(crate) fn process(&self) -> Process {
         let report = &self.report;
         let id = self.report.replication_id.as_deref();
-        Process::new(report.facts.run_id, id.filter(|_| report.has_lineage))
+        let run_id = report.run_id.unwrap_or(report.facts.run_id);
+        Process::new(run_id, id.filter(|_| report.has_lineage))
     }
 
     /// Whether the key holds something other than a marker.
@@ -167,6 +179,7 @@ impl Snapshot {
     pub(crate) fn with_marker(&self, marker: Marker) -> Self {
         let mut changed = self.with_records();
         changed.may_be_replaced = false;
+        changed.has_blank_marker = false;
         changed.stored[0] = marker.to_string().into();
         changed.stored[1] = self.replication_id().into();
         changed

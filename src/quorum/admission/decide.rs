@@ -23,8 +23,8 @@ impl<R: Rules> Admission<R> {
             Known::Away | Known::Unreadable => None,
             Known::Unread => Some(Write::Look),
             Known::Inherited => Some(Write::Quarantine),
-            Known::Fresh if self.may_commit(now) => Some(Write::Commit),
-            Known::BadMarker(_) | Known::Fresh | Known::Member(_) => self.reread(&view),
+            Known::Fresh(due) if now >= due && self.may_commit(now) => Some(Write::Commit),
+            Known::BadMarker(_) | Known::Fresh(_) | Known::Member(_) => self.reread(&view),
             Known::Missing | Known::Seen(_) => self
                 .reread(&view)
                 .or_else(|| self.operation_for_missing(&view, now)),
@@ -39,8 +39,8 @@ impl<R: Rules> Admission<R> {
         needed.then_some(Write::Look)
     }
 
-    /// For a master without a marker: quarantine it if another is a member, claim it if the
-    /// deployment is new, and otherwise wait for its uptime to pass the quarantine.
+    /// For a master without a marker: quarantine it if another is a member, begin a roll call
+    /// if none can be, and otherwise wait for its uptime to pass the quarantine.
     fn operation_for_missing(&self, view: &View, now: Moment) -> Option<Write> {
         if !self.has_second_reading() || self.disputed_ttl().is_some() {
             return None;
@@ -96,6 +96,17 @@ impl<R: Rules> Admission<R> {
         self.is_settled(now) && !self.has_aged_seen(now) && !is_claiming
     }
 
+    /// Whether only the end of a roll call is missing for a quorum. Requests then wait for it.
+    pub fn awaits_roll_call(&self, now: Moment) -> bool {
+        let is_fresh = |master: &usize| matches!(self.view(*master).known, Known::Fresh(_));
+        let all = 0..self.masters.len();
+        let fresh = all.clone().filter(is_fresh).count();
+        let voting = all.filter(|master| self.may_vote(*master, now)).count();
+
+        let quorum = self.config.quorum();
+        self.config.policy != RestartPolicy::ReadOnly && voting < quorum && voting + fresh >= quorum
+    }
+
     /// Whether enough masters have replied to show that none was ever admitted.
     pub fn is_new(&self) -> bool {
         self.may_be_new() && !self.sees_a_member()
@@ -122,11 +133,12 @@ impl<R: Rules> Admission<R> {
     /// Whether a quorum is admitted or ready to be.
     fn is_settled(&self, now: Moment) -> bool {
         let is_ready = |view: &View| match view.known {
-            Known::Unreadable | Known::Fresh => true,
+            Known::Fresh(_) => true,
             Known::Seen(due) => R::AGED_SEEN_COUNTS && now >= due,
             Known::Member(from) => now >= from,
             Known::Away
             | Known::Unread
+            | Known::Unreadable
             | Known::BadMarker(_)
             | Known::Missing
             | Known::Inherited => false,
@@ -144,7 +156,7 @@ impl<R: Rules> Admission<R> {
             | Known::Unreadable
             | Known::BadMarker(_)
             | Known::Missing
-            | Known::Fresh
+            | Known::Fresh(_)
             | Known::Inherited
             | Known::Member(_) => false,
         })

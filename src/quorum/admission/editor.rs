@@ -35,6 +35,14 @@ pub struct Observation {
     pub lineage_changed: bool,
     /// The server has keys with an expiry, which may be locks.
     pub has_expiring_keys: bool,
+    /// The server has a replica, or was one.
+    pub replicated: bool,
+    /// `masters start` has said that the server was never used.
+    pub is_declared_new: bool,
+    /// Whether it is the process on which this client last saw a member. With `None`, the IDs decide.
+    pub is_known_process: Option<bool>,
+    /// The server has lost its marker, and the key of a lock that this client still relies on.
+    pub has_lost_lock: bool,
     /// Set for the primary of a replicated group.
     pub(crate) group: Option<GroupEvidence>,
 }
@@ -58,6 +66,10 @@ impl Observation {
             never_deleted: false,
             lineage_changed: false,
             has_expiring_keys: false,
+            replicated: false,
+            is_declared_new: false,
+            is_known_process: None,
+            has_lost_lock: false,
             group: None,
         }
     }
@@ -72,6 +84,7 @@ pub struct MarkerEditor<R: Rules = Full> {
     pub(super) config: AdmissionConfig,
     /// The current and the next maximum TTL.
     pub(super) accepted: [Duration; 2],
+    pub(super) is_watchful: bool,
     rules: PhantomData<R>,
 }
 
@@ -88,6 +101,7 @@ impl<R: Rules> MarkerEditor<R> {
         Self {
             config,
             accepted: [current, next],
+            is_watchful: false,
             rules: PhantomData,
         }
     }
@@ -101,6 +115,20 @@ impl<R: Rules> MarkerEditor<R> {
     #[must_use]
     pub fn with_policy(mut self, policy: RestartPolicy) -> Self {
         self.config.policy = policy;
+        self
+    }
+
+    /// The same editor for a client that objects whenever a master that it knew loses its marker.
+    #[must_use]
+    pub fn watchful(mut self, is_watchful: bool) -> Self {
+        self.is_watchful = is_watchful;
+        self
+    }
+
+    /// The same editor for a dry run, which shows the outcome of a roll call without objections.
+    #[must_use]
+    pub fn without_roll_call(mut self) -> Self {
+        self.config.roll_call = Duration::ZERO;
         self
     }
 
@@ -118,7 +146,7 @@ impl<R: Rules> MarkerEditor<R> {
             return Some(marker);
         }
 
-        if R::WITNESS && remembered.is_some_and(|before| !may_follow(&marker, &before)) {
+        if self.rejects(&marker, seen, remembered) {
             return None;
         }
         if R::LINEAGE && seen.lineage_changed {
@@ -172,24 +200,32 @@ impl<R: Rules> MarkerEditor<R> {
         // Nothing shows whether the only master is a new group, or one that has lost its marker
         // with its data. Replicas copy an empty primary, and restarts erase all statistics (R31).
         let sole_group = seen.group.filter(|_| self.config.masters == 1);
-        let had_members =
-            last_membership.is_some() || sole_group.is_some_and(|group| !group.may_be_new);
-        if had_members && matches!(order.write, Write::Claim | Write::Seen) {
+        let had_members = self.objects(seen, last_membership)
+            || sole_group.is_some_and(|group| !group.may_be_new);
+        if had_members && matches!(order.write, Write::Claim | Write::Seen | Write::DeclareNew) {
             order.write = Write::Quarantine;
         }
 
         // The uptime says nothing if the process may have been flushed, or may have been running
         // while this client still used its predecessor, or while its group followed another primary.
         let mut server = seen.server;
+        let was_unmarked = seen.marker.is_none() || order.write == Write::Commit;
         if last_membership.is_some()
+            || seen.has_lost_lock
             || seen.group.is_some()
-            || R::FLUSHED_IS_YOUNG && seen.marker.is_none() && !seen.never_deleted
+            || R::FLUSHED_IS_YOUNG && was_unmarked && !seen.never_deleted
         {
             server.uptime = Duration::ZERO;
         }
 
         let current = self.interpret(seen, last_membership);
         let mut marker = order.result_under::<R>(current, &server)?;
+
+        // A master that is known to be new needs no roll call.
+        if order.write == Write::Claim && marker.state == MarkerState::Fresh && seen.is_declared_new
+        {
+            marker.since = ServerTime::ZERO;
+        }
 
         // With no other master to restore from, the operator vouches for all data. Running clients
         // would take `ZERO` for the mistake of a client that saw a new server.
@@ -256,12 +292,4 @@ impl<R: Rules> MarkerEditor<R> {
             false => current,
         }
     }
-}
-
-/// Whether `marker` is a legitimate successor of the membership `before`: the same admission, or
-/// one that records a possible data loss. Anything else was written by a client that mistook the
-/// master for a new server.
-fn may_follow(marker: &Marker, before: &Marker) -> bool {
-    let unchanged = (marker.run_id, marker.since) == (before.run_id, before.since);
-    marker.state == MarkerState::Member && (unchanged || marker.since != ServerTime::ZERO)
 }

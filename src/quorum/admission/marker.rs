@@ -78,6 +78,13 @@ impl RunId {
     /// The maximum length, which is the length that Redis and Valkey use.
     pub const LONGEST: usize = 40;
 
+    /// Stands for the ID of a server that hides it. No server has it, since theirs are hexadecimal.
+    pub const HIDDEN: Self = {
+        let mut text = [0; Self::LONGEST];
+        text[0] = b'-';
+        Self { text }
+    };
+
     /// The ID as text.
     pub fn as_str(&self) -> &str {
         let length = self.text.iter().position(|byte| *byte == 0);
@@ -118,7 +125,8 @@ impl fmt::Debug for RunId {
 pub enum MarkerState {
     /// A client saw the process, but could not determine whether it had lost data.
     Seen,
-    /// A client found no admitted master, and claimed this one for a new deployment.
+    /// A client found no admitted master, and began a roll call at `since`. With the time zero, an
+    /// operator has declared the master new, so it needs none.
     Fresh,
     /// Admitted. It may vote after the quarantine that starts at `since`.
     Member,
@@ -146,9 +154,17 @@ pub struct Marker {
     pub since: ServerTime,
     /// The deployment's maximum TTL, in whole milliseconds.
     pub max_ttl: Duration,
+    /// It was admitted only because no client objected. A leading zero in `max_ttl` stores this,
+    /// which clients that know no roll call ignore.
+    pub by_roll_call: bool,
 }
 
 impl Marker {
+    /// Whether a running client may still replace it with a quarantine.
+    pub fn is_open_to_objection(&self) -> bool {
+        self.state != MarkerState::Member || self.by_roll_call
+    }
+
     /// Parses a stored marker.
     ///
     /// # Errors
@@ -178,6 +194,7 @@ impl Marker {
             run_id: run_id.parse()?,
             since: ServerTime::from_millis(number(since)?),
             max_ttl: Duration::from_millis(number(ttl)?),
+            by_roll_call: ttl.len() > 1 && ttl.starts_with('0'),
         })
     }
 }
@@ -188,7 +205,8 @@ impl fmt::Display for Marker {
         let run_id = self.run_id;
         let since = self.since.as_millis();
         let ttl = self.max_ttl.as_millis();
-        write!(f, "{state} {run_id} {since} {ttl}")
+        let flag = if self.by_roll_call { "0" } else { "" };
+        write!(f, "{state} {run_id} {since} {flag}{ttl}")
     }
 }
 
@@ -241,6 +259,7 @@ mod tests {
                 run_id: RUN.parse().unwrap(),
                 since: ServerTime::from_millis(1_764_600_000_123),
                 max_ttl: Duration::from_secs(60),
+                by_roll_call: false,
             };
             let text = marker.to_string();
             assert_eq!(
@@ -250,6 +269,15 @@ mod tests {
             assert_eq!(Marker::parse(text.as_bytes()), Ok(marker));
         }
         assert_eq!("short".parse::<RunId>().unwrap().as_str(), "short");
+    }
+
+    #[test]
+    fn a_leading_zero_in_the_maximum_ttl_marks_a_roll_call() {
+        let marker = Marker::parse(b"member - 5 060000").unwrap();
+        assert!(marker.by_roll_call);
+        assert_eq!(marker.run_id, RunId::HIDDEN);
+        assert_eq!(marker.max_ttl, Duration::from_secs(60));
+        assert_eq!(marker.to_string(), "member - 5 060000");
     }
 
     #[test]

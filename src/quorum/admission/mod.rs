@@ -16,16 +16,16 @@
 //! | state | meaning | votes |
 //! |---|---|---|
 //! | *member* | admitted | once T and the drift have passed since the timestamp |
-//! | *fresh* | claimed for a new deployment | no |
+//! | *fresh* | in a roll call | no |
 //! | *seen* | history unknown; can become *member* after T | no |
 //!
 //! A *fresh* or *seen* marker with another `run_id` counts as missing. The first rule that fits applies:
 //! 1. *member* with another `run_id`: quarantine it.
-//! 2. Missing, and another master is a member, or the handle knew this one as a member, or it is a
+//! 2. Missing, and another master is a member, or the handle objects to a roll call, or it is a
 //!    replicated group and the only master: quarantine it, keeping a *seen* timestamp.
-//! 3. Missing, and more than 2(N − quorum) masters answered (all, for odd N): a new deployment. Mark
-//!    them *fresh*, then *member* once a quorum is ready. With a single phase, a second client could
-//!    find A a member and B still missing, and would quarantine B.
+//! 3. Missing, and more than 2(N − quorum) masters answered (all, for odd N): they are new or were
+//!    emptied. Mark them *fresh*, then *member* once a quorum is ready and the [roll call](ROLL_CALL)
+//!    is over. `objection.rs` says which running clients turn that into a quarantine.
 //! 4. Missing, and a quorum answered: mark it *seen* since its process started.
 //!
 //! A missing marker stays missing if at least half of the other markers have another T. `max_ttl.rs`
@@ -60,6 +60,7 @@ mod editor;
 mod marker;
 #[cfg(feature = "client")]
 mod max_ttl;
+mod objection;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -74,7 +75,7 @@ pub use editor::{MarkerEditor, Observation};
 pub use marker::{MARKER_KEY, Marker, MarkerError, MarkerState, RunId, ServerTime};
 #[cfg(feature = "client")]
 pub(crate) use max_ttl::TtlEvidence;
-pub use rules::{AdmissionConfig, Full, RestartPolicy, Rules};
+pub use rules::{AdmissionConfig, Full, HOLD_CHECK, ROLL_CALL, RestartPolicy, Rules};
 pub use view::{Asked, InvalidMarker, Known, Reading, View};
 #[cfg(feature = "client")]
 pub(crate) use waiver::{ErasureEvidence, Judgement, Process};
@@ -89,16 +90,17 @@ use std::time::Duration;
 pub enum Verdict {
     /// It may vote.
     Counts,
-    /// It may vote, but restart detection is disabled or not permitted there.
+    /// It may vote, but restart detection is disabled or incomplete there.
     Unwatched,
     /// It may not vote before this moment.
     QuarantinedUntil(Moment),
     /// Its admission is not decided yet.
     Undecided {
-        /// When it will have been up for a whole quarantine period, if only that is missing.
+        /// When its roll call ends, or it will have been up for a whole quarantine period, if only
+        /// that is missing.
         until: Option<Moment>,
     },
-    /// It is not connected.
+    /// It is not connected, or its marker cannot be read.
     Away,
     /// Its marker is invalid or has another maximum TTL, which an operator must fix.
     BadMarker(InvalidMarker),
@@ -182,7 +184,7 @@ impl<R: Rules> Admission<R> {
         self.replace(master, Known::Away);
     }
 
-    /// Disables restart detection for a master that forbids the required commands.
+    /// Records that the master forbids the marker or the required commands.
     pub fn handle_unreadable(&mut self, master: usize) {
         self.replace(master, Known::Unreadable);
     }
@@ -235,9 +237,12 @@ impl<R: Rules> Admission<R> {
         let run_id = match write {
             // A read is unconditional; its reply identifies the process for the next write.
             Write::Look => None,
-            Write::Claim | Write::Commit | Write::Quarantine | Write::Seen | Write::AdmitByHand => {
-                entry.run_id
-            }
+            Write::Claim
+            | Write::Commit
+            | Write::Quarantine
+            | Write::Seen
+            | Write::DeclareNew
+            | Write::AdmitByHand => entry.run_id,
         };
         Some(Order::new(write, run_id, &self.config))
     }
@@ -274,15 +279,18 @@ impl<R: Rules> Admission<R> {
         }
 
         match self.view(master).known {
-            Known::Away => Verdict::Away,
-            Known::Unreadable => Verdict::Unwatched,
+            Known::Away | Known::Unreadable => Verdict::Away,
             Known::BadMarker(why) => Verdict::BadMarker(why),
             Known::Member(from) if now >= from => Verdict::Counts,
             Known::Member(from) => Verdict::QuarantinedUntil(from),
-            Known::Seen(due) if now < due => Verdict::Undecided { until: Some(due) },
-            Known::Unread | Known::Missing | Known::Seen(_) | Known::Fresh | Known::Inherited => {
-                Verdict::Undecided { until: None }
+            Known::Seen(due) | Known::Fresh(due) if now < due => {
+                Verdict::Undecided { until: Some(due) }
             }
+            Known::Unread
+            | Known::Missing
+            | Known::Seen(_)
+            | Known::Fresh(_)
+            | Known::Inherited => Verdict::Undecided { until: None },
         }
     }
 
@@ -317,13 +325,14 @@ impl<R: Rules> Admission<R> {
         let mut moved = self.clone();
         for master in &mut moved.masters {
             match &mut master.view.known {
-                Known::Seen(due) | Known::Member(due) => *due = due.minus(later),
+                Known::Seen(due) | Known::Fresh(due) | Known::Member(due) => {
+                    *due = due.minus(later)
+                }
                 Known::Away
                 | Known::Unread
                 | Known::Unreadable
                 | Known::BadMarker(_)
                 | Known::Missing
-                | Known::Fresh
                 | Known::Inherited => {}
             }
         }
@@ -354,7 +363,7 @@ impl<R: Rules> Admission<R> {
                 Known::BadMarker(_)
                 | Known::Missing
                 | Known::Seen(_)
-                | Known::Fresh
+                | Known::Fresh(_)
                 | Known::Inherited
                 | Known::Member(_) => entry.run_id,
             };

@@ -7,6 +7,12 @@ use super::super::{Drift, quorum_of};
 use std::fmt::Debug;
 use std::time::Duration;
 
+/// How often a client with a long hold checks the markers, and from what age a hold is long.
+pub const HOLD_CHECK: Duration = Duration::from_secs(1);
+/// How long masters without markers wait for an objection: one [`HOLD_CHECK`], and as long again for
+/// the round trips of the objection.
+pub const ROLL_CALL: Duration = HOLD_CHECK.saturating_mul(2);
+
 /// The admission rules that the model checker can disable individually.
 pub trait Rules: Copy + Debug {
     /// A missing marker is acted on only with readings taken after the latest connect.
@@ -29,7 +35,7 @@ pub trait Rules: Copy + Debug {
     const QUARANTINE_FROM_START: bool = true;
     /// A marker from before a server's latest promotion does not admit it.
     const LINEAGE: bool = true;
-    /// A client that has seen a master as a member never takes it for a new one.
+    /// A client that has seen a master as a member objects to a roll call after a restart.
     const WITNESS: bool = true;
     /// A marker is created only if a quorum has replied, and most other markers have its maximum TTL.
     const AGREED_TTL: bool = true;
@@ -48,10 +54,10 @@ impl Rules for Full {}
 pub enum RestartPolicy {
     /// Quarantines them until every lock that they may have lost has expired.
     ///
-    /// A deployment that never admitted a master is usable at once if all masters are reachable.
+    /// If all masters are reachable and none has a marker, they vote after a roll call.
     #[default]
     Usual,
-    /// As `Usual`, but without the exception for new deployments.
+    /// As `Usual`, but a roll call does not count.
     ///
     /// Masters vote once their uptime exceeds the maximum TTL, or after `quorumlock masters admit`.
     Strict,
@@ -72,6 +78,8 @@ pub struct AdmissionConfig {
     pub drift: Drift,
     /// How restarted masters are treated.
     pub policy: RestartPolicy,
+    /// How long a roll call lasts, usually [`ROLL_CALL`].
+    pub roll_call: Duration,
 }
 
 impl AdmissionConfig {
@@ -84,6 +92,11 @@ impl AdmissionConfig {
     pub fn quarantine(&self) -> Duration {
         let drift = self.drift.of(self.max_ttl);
         self.max_ttl.saturating_add(drift)
+    }
+
+    /// The wait for objections. After a whole quarantine period, no lost lock is left to report.
+    pub(super) fn roll_call_period(&self) -> Duration {
+        self.roll_call.min(self.quarantine())
     }
 
     /// How many masters must reply before a deployment can be treated as new.

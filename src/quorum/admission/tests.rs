@@ -23,6 +23,7 @@ fn config(masters: usize, policy: RestartPolicy) -> AdmissionConfig {
         max_ttl: T,
         drift: Drift::default(),
         policy,
+        roll_call: ROLL_CALL,
     }
 }
 
@@ -43,6 +44,7 @@ fn member(run_id: &str, since: ServerTime) -> Marker {
         run_id: run_id.parse().unwrap(),
         since,
         max_ttl: T,
+        by_roll_call: false,
     }
 }
 
@@ -226,6 +228,7 @@ fn an_old_empty_server_is_quarantined_if_any_other_master_may_have_a_lock() {
         run_id: Some(empty.server.run_id),
         max_ttl: T,
         quarantine: QUARANTINE,
+        roll_call: ROLL_CALL,
     };
 
     for locks in [[false, false], [true, false], [false, true], [true, true]] {

@@ -1,6 +1,9 @@
 //! A client's view of one master's admission: plain data that the model checker can compare.
 
-use super::{AdmissionConfig, Marker, MarkerError, MarkerState, ServerFacts, ServerTime, Write};
+use super::{
+    AdmissionConfig, Marker, MarkerError, MarkerState, RestartPolicy, ServerFacts, ServerTime,
+    Write,
+};
 use crate::quorum::Moment;
 use std::time::Duration;
 
@@ -24,7 +27,7 @@ pub enum Known {
     Away,
     /// Connected, and not read since.
     Unread,
-    /// INFO, TIME, scripts or the marker are forbidden there: admission is off for it.
+    /// Scripts or the marker are forbidden there, so it cannot be admitted.
     Unreadable,
     /// The marker is invalid or has another maximum TTL.
     BadMarker(InvalidMarker),
@@ -32,8 +35,8 @@ pub enum Known {
     Missing,
     /// A *seen* marker, which can be admitted from this moment on; [`Moment::ZERO`] if already.
     Seen(Moment),
-    /// A *fresh* marker: claimed for a new deployment, and not yet committed.
-    Fresh,
+    /// A *fresh* marker, whose roll call ends at this moment; [`Moment::ZERO`] if it has ended.
+    Fresh(Moment),
     /// A *member* marker of an earlier process: the master has restarted since its admission.
     Inherited,
     /// A *member* marker: the master may vote from this moment on; [`Moment::ZERO`] if already.
@@ -94,7 +97,7 @@ impl View {
             Known::BadMarker(_)
             | Known::Missing
             | Known::Seen(_)
-            | Known::Fresh
+            | Known::Fresh(_)
             | Known::Inherited
             | Known::Member(_) => true,
         }
@@ -108,7 +111,7 @@ impl View {
             | Known::Unread
             | Known::Unreadable
             | Known::BadMarker(_)
-            | Known::Fresh
+            | Known::Fresh(_)
             | Known::Inherited
             | Known::Member(_) => false,
         }
@@ -123,7 +126,7 @@ impl View {
             | Known::Unreadable
             | Known::Missing
             | Known::Seen(_)
-            | Known::Fresh => false,
+            | Known::Fresh(_) => false,
         }
     }
 
@@ -135,22 +138,21 @@ impl View {
             Known::BadMarker(_)
             | Known::Missing
             | Known::Seen(_)
-            | Known::Fresh
+            | Known::Fresh(_)
             | Known::Inherited
             | Known::Member(_) => !self.current,
         }
     }
 
-    /// When the waiting period of a *seen* or *member* marker ends.
+    /// When the waiting period of its marker ends.
     pub(super) fn due(&self) -> Option<Moment> {
         match self.known {
-            Known::Seen(due) | Known::Member(due) => Some(due),
+            Known::Seen(due) | Known::Fresh(due) | Known::Member(due) => Some(due),
             Known::Away
             | Known::Unread
             | Known::Unreadable
             | Known::BadMarker(_)
             | Known::Missing
-            | Known::Fresh
             | Known::Inherited => None,
         }
     }
@@ -166,26 +168,35 @@ impl Known {
             return Self::BadMarker(InvalidMarker::OtherTtl(marker.max_ttl));
         }
         let own = marker.run_id == reading.server.run_id;
+        let after = |period| end_of(period, reading, &marker, config);
         match marker.state {
-            MarkerState::Seen if own => Self::Seen(past_quarantine(reading, &marker, config)),
-            MarkerState::Fresh if own => Self::Fresh,
-            MarkerState::Member if own => Self::Member(past_quarantine(reading, &marker, config)),
+            MarkerState::Seen if own => Self::Seen(after(config.quarantine())),
+            MarkerState::Fresh if own => Self::Fresh(after(config.roll_call_period())),
+
+            // A roll call dates its marker back by one quarantine, which strict mode does not accept.
+            MarkerState::Member if own && marker.by_roll_call => match config.policy {
+                RestartPolicy::Strict => Self::Member(after(config.quarantine().saturating_mul(2))),
+                _ => Self::Member(Moment::ZERO),
+            },
+            MarkerState::Member if own => Self::Member(after(config.quarantine())),
             MarkerState::Member => Self::Inherited,
             MarkerState::Seen | MarkerState::Fresh => Self::Missing,
         }
     }
 }
 
-/// When the quarantine that began at the marker's `since` ends, on the client's clock.
+/// When the `period` that began at the marker's `since` ends, on the client's clock.
 ///
 /// The client's clock may run faster, so drift is added to the remaining time. Later jumps of the
 /// server's clock have no effect.
-fn past_quarantine(reading: &Reading, marker: &Marker, config: &AdmissionConfig) -> Moment {
-    let left = reading
-        .server
-        .time
-        .until(marker.since.plus(config.quarantine()));
-    // The two sentinel values skip the quarantine even if it is longer than the time since 1970.
+fn end_of(
+    period: Duration,
+    reading: &Reading,
+    marker: &Marker,
+    config: &AdmissionConfig,
+) -> Moment {
+    let left = reading.server.time.until(marker.since.plus(period));
+    // The two sentinel values skip the period even if it is longer than the time since 1970.
     if marker.since <= ServerTime::LONG_AGO || left.is_zero() {
         Moment::ZERO
     } else {

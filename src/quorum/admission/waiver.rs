@@ -74,6 +74,7 @@ impl Judgement {
             run_id: self.process.run_id,
             since: ServerTime::LONG_AGO,
             max_ttl: Duration::ZERO,
+            by_roll_call: false,
         });
         (is_waiting || marker.run_id != process.run_id).then_some(marker)
     }
@@ -151,7 +152,8 @@ impl Judgement {
         now: Moment,
     ) -> Self {
         let has_lost_nothing = |marker: Marker| {
-            marker.run_id == process.run_id && marker.since <= ServerTime::LONG_AGO
+            let looks_new = marker.state == MarkerState::Fresh || marker.by_roll_call;
+            marker.run_id == process.run_id && (marker.since <= ServerTime::LONG_AGO || looks_new)
         };
         let may_be_new = config.policy == RestartPolicy::Usual && earlier.is_none();
         let is_new = may_be_new && stored.is_none_or(has_lost_nothing);

@@ -41,15 +41,17 @@ impl ServerFacts {
 pub enum Write {
     /// Only reads the marker.
     Look,
-    /// The deployment is new: missing or *seen* becomes *fresh*.
+    /// Begins a roll call: missing or *seen* becomes *fresh*.
     Claim,
-    /// A quorum is ready: *fresh* becomes *member*, with no quarantine.
+    /// A quorum is ready: *fresh* becomes *member* if its roll call is over, with no quarantine.
     Commit,
     /// Starts a quarantine: a missing or inherited marker becomes *member* as of now.
     Quarantine,
     /// The history is unknown: missing becomes *seen*, which becomes *member* after the quarantine
     /// period.
     Seen,
+    /// An operator vouches that a master that is no member has never had any data.
+    DeclareNew,
     /// An operator vouches that no lock was lost: the master becomes a *member* and votes at once.
     ///
     /// Its fencing counters are trusted only if they were before.
@@ -65,6 +67,7 @@ impl Write {
             Self::Commit => "commit",
             Self::Quarantine => "quarantine",
             Self::Seen => "seen",
+            Self::DeclareNew => "declare",
             Self::AdmitByHand => "admit",
         }
     }
@@ -81,6 +84,8 @@ pub struct Order {
     pub max_ttl: Duration,
     /// The quarantine period: the maximum TTL plus drift.
     pub quarantine: Duration,
+    /// The length of a roll call.
+    pub roll_call: Duration,
 }
 
 /// A marker, interpreted relative to the running process.
@@ -89,7 +94,7 @@ enum Own {
     /// No marker, or one from an earlier process that was never admitted.
     Missing,
     Seen(Marker),
-    Fresh,
+    Fresh(Marker),
     Member(Marker),
     /// A process before this one was admitted.
     Inherited,
@@ -103,6 +108,7 @@ impl Order {
             run_id,
             max_ttl: config.max_ttl,
             quarantine: config.quarantine(),
+            roll_call: config.roll_call_period(),
         }
     }
 
@@ -147,7 +153,7 @@ impl Order {
             {
                 marker.since
             }
-            Own::Missing | Own::Seen(_) | Own::Fresh | Own::Member(_) | Own::Inherited => {
+            Own::Missing | Own::Seen(_) | Own::Fresh(_) | Own::Member(_) | Own::Inherited => {
                 // Old enough to vote at once, yet distinct from an admission before a flush.
                 let past = server.time.minus(self.quarantine);
                 past.max(ServerTime::LONG_AGO)
@@ -163,7 +169,7 @@ impl Order {
 
         match (self.write, own(current, server)) {
             (Write::Claim, Own::Missing | Own::Seen(_)) if R::COMMIT_PHASE => {
-                make(MarkerState::Fresh, now)
+                make(MarkerState::Fresh, now.max(ServerTime::LONG_AGO))
             }
 
             // This arm and the next are for the model checker, which disables a rule to reach each.
@@ -176,7 +182,10 @@ impl Order {
                 make(MarkerState::Fresh, now)
             }
 
-            (Write::Commit, Own::Fresh) => make(MarkerState::Member, ServerTime::ZERO),
+            (Write::Commit, Own::Fresh(claim)) => self.commit::<R>(claim, server),
+            (Write::DeclareNew, Own::Missing | Own::Seen(_) | Own::Fresh(_)) => {
+                make(MarkerState::Member, ServerTime::ZERO)
+            }
             (Write::Quarantine, Own::Missing | Own::Inherited) => make(MarkerState::Member, now),
 
             // The process has lost nothing since it was seen, so that time counts as served.
@@ -193,10 +202,31 @@ impl Order {
                 | Write::Commit
                 | Write::Quarantine
                 | Write::Seen
+                | Write::DeclareNew
                 | Write::AdmitByHand,
-                Own::Missing | Own::Seen(_) | Own::Fresh | Own::Member(_) | Own::Inherited,
+                Own::Missing | Own::Seen(_) | Own::Fresh(_) | Own::Member(_) | Own::Inherited,
             ) => None,
         }
+    }
+
+    /// The marker that follows `claim`, or `None` while its roll call lasts.
+    fn commit<R: Rules>(&self, claim: Marker, server: &ServerFacts) -> Option<Marker> {
+        if claim.since == ServerTime::ZERO {
+            return Some(self.marker(MarkerState::Member, server, ServerTime::ZERO));
+        }
+        if server.time < claim.since.plus(self.roll_call) {
+            return None;
+        }
+
+        // The marker is dated back like a manual admission, so that it votes at once. Its counters
+        // and periods count only from the possible loss, which rules out the two sentinel values.
+        let lost_at = claim.since.min(server.intact_since::<R>());
+        let earliest = ServerTime::LONG_AGO.plus(Duration::from_millis(1));
+        let since = lost_at.minus(self.quarantine).max(earliest);
+        Some(Marker {
+            by_roll_call: true,
+            ..self.marker(MarkerState::Member, server, since)
+        })
     }
 
     fn is_past(&self, since: ServerTime, now: ServerTime) -> bool {
@@ -209,6 +239,7 @@ impl Order {
             run_id: server.run_id,
             since,
             max_ttl: self.max_ttl,
+            by_roll_call: false,
         }
     }
 }
@@ -221,7 +252,7 @@ fn own(current: Option<Marker>, server: &ServerFacts) -> Own {
         (MarkerState::Seen | MarkerState::Fresh, false) => Own::Missing,
         (MarkerState::Member, false) => Own::Inherited,
         (MarkerState::Seen, true) => Own::Seen(marker),
-        (MarkerState::Fresh, true) => Own::Fresh,
+        (MarkerState::Fresh, true) => Own::Fresh(marker),
         (MarkerState::Member, true) => Own::Member(marker),
     }
 }

@@ -104,6 +104,7 @@ impl Master {
                 run_id: master.run_id(),
                 since: ServerTime::ZERO,
                 max_ttl: setting.max_ttl,
+                by_roll_call: false,
             });
         }
         master.saved.0 = master.memory;
@@ -450,6 +451,7 @@ pub(crate) fn admission_config(setting: &Setting, masters: usize, drift: Drift) 
         max_ttl: setting.max_ttl,
         drift,
         policy: setting.restarts,
+        roll_call: quorumlock::quorum::ROLL_CALL,
     }
 }
 

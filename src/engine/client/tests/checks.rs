@@ -294,7 +294,7 @@ fn check_extension(masters: usize, replies: &[Value; 3], expected: Option<FaultK
     };
     fixture
         .client
-        .handle_verdicts(vec![quarantined; masters], true);
+        .handle_verdicts(vec![quarantined; masters], true, false);
     let mut result = fixture.extend(&lock, TTL);
     exchange(&mut fixture, replies);
     fixture.wait(TIMEOUT);

@@ -6,8 +6,8 @@ use crate::master::commands::parse;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{FLUSH_KEY, Fault, FaultKind, QuarantineCause as Cause, ask};
 use crate::quorum::{
-    ErasureEvidence, InvalidMarker, Judgement, Known, MarkerState, Moment, Process, RestartPolicy,
-    ServerTime,
+    ErasureEvidence, InvalidMarker, Judgement, Known, Marker, MarkerState, Moment, Process,
+    RestartPolicy, ServerTime,
 };
 use crate::sys::clock;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl AdmissionDriver {
     }
 
     async fn judge(&self, clearance: &mut Clearance) -> Result<(), Fault> {
-        self.state.borrow_mut().retries_forbidden = true;
+        self.state.borrow_mut().is_observer = true;
         if self.known() == Known::Unreadable {
             self.recheck_admission(MASTER);
         }
@@ -59,7 +59,7 @@ impl AdmissionDriver {
             self.settle().await;
         }
         let fresh = fresh?;
-        let refusal = fresh.lineage_refusal.as_ref();
+        let refusal = fresh.refusal.as_ref();
         clearance.lacks_lineage = refusal.is_some_and(Fault::forbids_lineage);
 
         // What the caller knows of its server must not quarantine another.
@@ -74,7 +74,7 @@ impl AdmissionDriver {
         match before {
             // The caller outlives handles, and this one may treat a restarted server as new.
             _ if marker.is_some() && !knows_of_a_loss => {
-                self.state.borrow_mut().remembered[MASTER] = marker;
+                self.state.borrow_mut().object(marker);
                 self.recheck_admission(MASTER);
             }
             Ok((old, own)) if fresh.process().continues(&own.process) => {
@@ -164,10 +164,18 @@ impl AdmissionDriver {
 }
 
 impl State {
-    /// Admission's latest reading and its judgement.
+    /// Objects to a roll call, since the caller knew the server by `marker` before a restart.
+    pub(super) fn object(&mut self, marker: Option<Marker>) {
+        self.remembered[MASTER] = marker;
+        self.memories[MASTER].lost_until = Some(Moment::MAX);
+    }
+
+    /// Admission's latest reading and its judgement. External locks wait for no roll call.
     pub(super) fn judgement(&self) -> Option<(Snapshot, Judgement)> {
-        let (Known::Member(from) | Known::Seen(from)) = self.machine.view(MASTER).known else {
-            return None;
+        let from = match self.machine.view(MASTER).known {
+            Known::Member(from) | Known::Seen(from) => from,
+            Known::Fresh(_) => Moment::ZERO,
+            _ => return None,
         };
         let snapshot = self.snapshot(MASTER)?;
         let judgement = Judgement {
@@ -228,15 +236,17 @@ pub(super) fn waive(
     (waived, record.filter(|_| is_news))
 }
 
-/// As for a handle's own grants, an erasure counts only with replication, or once it is recorded.
+/// An erasure counts only with replication, or once it is recorded.
 pub(super) fn disregards_erasures(snapshot: &Snapshot) -> bool {
     !snapshot.report.replicated && !records_a_loss(snapshot)
 }
 
-/// Whether there is a marker other than that of a new server.
+/// Whether there is a marker other than that of a new server or a roll call.
 fn records_a_loss(snapshot: &Snapshot) -> bool {
     snapshot.observation().marker.is_some_and(|marker| {
         marker.run_id != snapshot.report.facts.run_id
-            || marker.state != MarkerState::Fresh && marker.since != ServerTime::ZERO
+            || marker.state != MarkerState::Fresh
+                && marker.since != ServerTime::ZERO
+                && !marker.by_roll_call
     })
 }

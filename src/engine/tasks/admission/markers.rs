@@ -4,13 +4,13 @@
 //! stores its *lineage*: the replication ID that it had when the marker was written.
 
 use super::AdmissionDriver;
-use crate::master::commands::parse::into_result;
+use crate::master::commands::parse::{self, into_result};
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{
-    Fault, FaultKind, LINEAGE_KEY, Reason, ServerReport, ask, links, prefixed_record_of, swap,
-    swapped,
+    Fault, FaultKind, LINEAGE_KEY, Reason, SCRIPT_KEY, ServerReport, ask, links,
+    prefixed_record_of, swap, swapped,
 };
-use crate::quorum::{Moment, RestartPolicy, RivalCheck, RivalVerdict};
+use crate::quorum::{Moment, RestartPolicy, RivalCheck, RivalVerdict, RunId};
 use crate::sys::clock;
 use futures_util::future::try_join;
 use std::time::Duration;
@@ -36,8 +36,7 @@ impl AdmissionDriver {
             return self.read_with_lineage(master, statistics).await;
         }
 
-        // A plain server that forbids these commands votes without restart detection. A replicated
-        // master must not, so the fault is changed to one that keeps it out.
+        // A plain server can do without `INFO`, and its fault would advise the mode `off`.
         let keep_out = |fault: Fault| {
             let needed = "failovers cannot be detected without ~quorumlock:member, \
                           ~quorumlock:lineage and ~quorumlock:confirm";
@@ -186,7 +185,7 @@ impl AdmissionDriver {
         let later = lists_after
             .then(|| into_result(replies.next_back()))
             .transpose()?;
-        let mut report = ServerReport::parse(replies.as_slice())?;
+        let mut report = ServerReport::parse(replies.as_slice())?.complete()?;
 
         if let (Some(earlier), Some(later)) = (&earlier, &later) {
             let [earlier, later] = [earlier, later].map(links::migrations);
@@ -214,7 +213,7 @@ impl AdmissionDriver {
         match self.read_with(master, Some(key), statistics).await {
             Err(fault) if fault.is_unsupported() => {
                 let detail = "failovers cannot be detected without ~quorumlock:lineage";
-                snapshot.lineage_refusal = Some(match Reason::of(&fault) {
+                snapshot.refusal = Some(match Reason::of(&fault) {
                     Some(Reason::ForbiddenKey) => {
                         fault.if_key_forbidden(Reason::ForbiddenLineage, detail)
                     }
@@ -233,13 +232,18 @@ impl AdmissionDriver {
     async fn with_prefixed_lineage(
         &self,
         master: usize,
-        mut snapshot: Snapshot,
+        snapshot: Snapshot,
     ) -> Result<Snapshot, Fault> {
         // Beside the marker of another process, no lineage would spare the quarantine.
         let settings = &self.engine.core.settings;
         let is_missing =
             snapshot.stored[1].is_empty() && snapshot.observation().live_marker().is_some();
         let key = prefixed_record_of(LINEAGE_KEY, &settings.prefix);
+        if is_missing && snapshot.report.facts.run_id == RunId::HIDDEN {
+            // Its writer could not see the lineage, and its script shows that this process is the same.
+            let lineage = snapshot.report.replication_id.clone().unwrap_or_default();
+            return Ok(self.with_lineage(master, snapshot, lineage.into()).await);
+        }
         if !is_missing || !self.may_set(master, &key).await {
             return Ok(snapshot);
         }
@@ -256,13 +260,23 @@ impl AdmissionDriver {
             return Ok(snapshot);
         }
 
-        // Without the copy, other prefixes would start a quarantine. If it fails, the next reading tries again.
-        if settings.admission.policy != RestartPolicy::ReadOnly {
+        Ok(self.with_lineage(master, snapshot, lineage).await)
+    }
+
+    /// Stores a missing lineage, without which other clients would start a quarantine. If that
+    /// fails, the next reading tries again.
+    async fn with_lineage(
+        &self,
+        master: usize,
+        mut snapshot: Snapshot,
+        lineage: Vec<u8>,
+    ) -> Snapshot {
+        if self.engine.core.settings.admission.policy != RestartPolicy::ReadOnly {
             let copy = ask(&[b"SET", &snapshot.keys[1], &lineage, b"NX"]);
             drop(self.engine.query(master, copy).await);
         }
         snapshot.stored[1] = lineage;
-        Ok(snapshot)
+        snapshot
     }
 
     /// Reads with the compare-and-set script, which also shows whether the ACL would allow a write.
@@ -275,13 +289,19 @@ impl AdmissionDriver {
         let group = self.engine.group(master);
         let keys = Vec::from_iter([group.marker_key()].into_iter().chain(lineage_key));
         let stored = self.engine.query(master, swap(&keys, &[]));
-        let report = self
-            .engine
-            .query_many(master, ServerReport::commands(statistics));
-        let (stored, report) = try_join(stored, report).await?;
+
+        // The script does not tell a blank marker from a missing one.
+        let mut commands = ServerReport::commands(statistics);
+        commands.extend(statistics.then(|| ask(&[b"GET", &keys[0]])));
+        let (stored, mut replies) =
+            try_join(stored, self.engine.query_many(master, commands)).await?;
+        let plain = replies.pop_if(|_| statistics);
+
         let stored = swapped(&stored)?.1;
-        let report = ServerReport::parse(&report)?;
-        Ok(Snapshot::new(report, keys, stored, group.can_fail_over()))
+        let report = ServerReport::parse(&replies)?;
+        let mut snapshot = Snapshot::new(report, keys, stored, group.can_fail_over());
+        snapshot.has_blank_marker = plain.as_ref().and_then(parse::bytes) == Some(b"");
+        self.with_script(master, snapshot).await
     }
 
     /// Replaces `old` with `new`. Returns `false` if another client has changed the marker or the
@@ -297,9 +317,16 @@ impl AdmissionDriver {
         let count = old.keys.len();
         let expected_links = old.stored[..count].get(3);
         let values = old.stored[..1].iter().chain(&new.stored[..count]);
-        let arguments = Vec::from_iter(values.chain(expected_links).map(Vec::as_slice));
+        let mut arguments = Vec::from_iter(values.chain(expected_links).map(Vec::as_slice));
 
-        let write = swap(&old.keys, &arguments);
+        // A master with a script has no links.
+        let mut keys = old.keys.clone();
+        if let Some(hash) = new.script_to_record() {
+            keys.push(self.engine.group(master).key(SCRIPT_KEY));
+            arguments.push(hash);
+        }
+
+        let write = swap(&keys, &arguments);
         let (is_written, _) = swapped(&self.engine.query(master, write).await?)?;
         Ok(is_written)
     }

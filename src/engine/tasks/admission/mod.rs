@@ -9,41 +9,30 @@
 
 mod causes;
 mod clearance;
+mod holds;
 mod markers;
 mod max_ttl;
 mod relayed;
+mod script;
+mod state;
 mod watch;
 
 pub(crate) use relayed::RelayedReading;
+pub(super) use state::State;
 
 use super::TaskContext;
 use crate::engine::client::{Link, Voter};
 use crate::engine::shared::{Clearance, until};
-use crate::master::restart::repair::admission_of;
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{AdmissionCheck, Fault, FaultKind, MarkerCheck, QuarantineCause};
-use crate::quorum::{
-    Admission, InvalidMarker, Known, Marker, MarkerEditor, MarkerState, Moment, Order, Reading,
-    RestartPolicy, ServerTime, Verdict, Write,
-};
+use crate::master::{AdmissionCheck, Fault, FaultKind, MarkerCheck};
+use crate::quorum::{Known, Marker, MarkerState, Moment, Order, RestartPolicy, Write};
 use crate::sys::{clock, lock};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
-
-/// When to ask again after a transient error, such as LOADING or OOM.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// When to read an invalid marker or a forbidden lineage again, which an operator has to fix.
-const INVALID_RETRY_AFTER: Duration = Duration::from_secs(2);
-/// When to try a forbidden reading again. Each try adds to the ACL's log.
-const FORBIDDEN_RETRY_AFTER: Duration = Duration::from_secs(60);
-
-const TREATED_AS_NEW: &str = "treating the masters as new, as none has a restart marker; if yours can \
-                              restart empty, use strict mode (`Restarts::Strict`)";
 
 pub(crate) struct AdmissionDriver {
     pub(super) engine: Rc<TaskContext>,
@@ -61,27 +50,6 @@ pub(crate) struct AdmissionDriver {
     pub(super) new_links: Vec<Arc<Notify>>,
     /// Locked while the next is determined, so that a burst of callers shares one reading.
     latest_clearance: Mutex<Option<Clearance>>,
-}
-
-/// The state machine, and the readings that it was given.
-pub(super) struct State {
-    pub(super) machine: Admission,
-    editor: MarkerEditor,
-    masters: Vec<Master>,
-    /// Each master's latest membership. Unlike the rest, it outlives connections.
-    remembered: Vec<Option<Marker>>,
-    /// Whether a forbidden reading is repeated on the same socket, as it is for external locks.
-    retries_forbidden: bool,
-}
-
-#[derive(Clone, Default)]
-struct Master {
-    /// Tags operations. Incrementing it cancels earlier ones.
-    generation: u64,
-    /// When to start over after a failure.
-    retry: Option<Moment>,
-    /// The result of the latest operation.
-    latest: Option<Result<Snapshot, Fault>>,
 }
 
 impl AdmissionDriver {
@@ -121,13 +89,19 @@ impl AdmissionDriver {
         self.wake.notify_one();
     }
 
-    /// The check that follows each grant: in watchful mode, and on a server that can fail over
-    /// without closing its connections.
+    /// The check that follows each grant. It includes the replication ID in watchful mode, and on a
+    /// server that can fail over without closing its connections.
     pub(super) fn grant_check(&self, master: usize) -> Option<Arc<AdmissionCheck>> {
-        let needed = self.engine.core.settings.watchful
+        self.admission(master)?;
+        let state = self.state.borrow();
+        let snapshot = state.snapshot(master)?;
+        let (mut marker, links) = snapshot.expectations()?;
+
+        let may_fail_over = self.engine.core.settings.watchful
             || self.engine.group(master).can_fail_over()
-            || self.state.borrow().snapshot(master)?.report.replicated;
-        needed.then(|| self.continuity_check(master))?
+            || snapshot.report.replicated;
+        marker.replication_id.take_if(|_| !may_fail_over);
+        Some(AdmissionCheck::new(marker, links, &self.new_links[master]).into())
     }
 
     /// A check that the master still has its current admission.
@@ -206,7 +180,19 @@ impl AdmissionDriver {
         };
         let voters = Vec::from_iter((0..state.masters.len()).map(voter));
         *lock(&self.engine.core.verdicts) = voters.iter().map(|voter| voter.verdict).collect();
-        self.engine.handle_verdicts(voters, self.idle.get());
+
+        let now = clock::now();
+        let in_roll_call = state.machine.awaits_roll_call(now);
+        let mut roll_call = lock(&self.engine.core.roll_call);
+        match (roll_call.end == Moment::MAX, in_roll_call) {
+            (false, true) => *roll_call = now..Moment::MAX,
+            (true, false) => roll_call.end = now,
+            _ => {}
+        }
+        drop(roll_call);
+
+        self.engine
+            .handle_verdicts(voters, self.idle.get(), in_roll_call);
         self.published.notify_waiters();
     }
 
@@ -218,6 +204,11 @@ impl AdmissionDriver {
                 Ok(snapshot) => Ok(self.with_cause(master, snapshot).await),
                 failed => failed,
             };
+            let hidden = result.as_ref().ok().filter(|it| it.report.run_id.is_none());
+            if let Some(refusal) = hidden.and_then(|snapshot| snapshot.refusal.as_ref()) {
+                self.engine
+                    .notice(format!("warning: master {}: {refusal}", master + 1));
+            }
             self.update(|state| {
                 if state.masters[master].generation == generation {
                     state.handle_result(master, result, clock::now());
@@ -254,7 +245,7 @@ impl AdmissionDriver {
             // Judging a missing marker earlier would mistake a new deployment for one with masters down.
             let unmarked = matches!(
                 state.machine.view(master).known,
-                Known::Missing | Known::Seen(_) | Known::Fresh
+                Known::Missing | Known::Seen(_) | Known::Fresh(_)
             );
             if (all_tried || !unmarked)
                 && let Some(order) = state.machine.poll(master, now)
@@ -277,16 +268,7 @@ impl AdmissionDriver {
             return Err(Fault::new(FaultKind::NotAdmitted));
         }
 
-        // The steps of a new deployment do not depend on the server's current time, so they reuse
-        // the latest reading and save a round trip.
-        let undated = matches!(order.write, Write::Claim | Write::Commit)
-            && !self.engine.group(master).can_fail_over()
-            && state.borrow().remembered[master].is_none();
-        let latest = state.borrow().snapshot(master).filter(|_| undated).cloned();
-        let old = match latest {
-            Some(snapshot) => snapshot,
-            None => self.read_marker(master, order.write != Write::Look).await?,
-        };
+        let old = self.read_marker(master, order.write != Write::Look).await?;
 
         let editor = self.engine.core.settings.markers;
         let seen = old.observation();
@@ -321,7 +303,7 @@ impl AdmissionDriver {
             return Ok(new);
         }
         if self.write_marker(master, &old, &new).await? {
-            self.warn_if_treated_as_new(master, &old, &new);
+            self.report_roll_call(master, &new);
             self.record_cause(master, &new).await;
             return Ok(new);
         }
@@ -332,14 +314,16 @@ impl AdmissionDriver {
         Ok(Snapshot { cause, ..theirs })
     }
 
-    /// Warns if the marker that was just written takes a real server for new, without an operator's word.
-    fn warn_if_treated_as_new(&self, master: usize, old: &Snapshot, new: &Snapshot) {
+    /// Explains the pause, if the marker that was just written begins a roll call for a known master.
+    fn report_roll_call(&self, master: usize, new: &Snapshot) {
         let written = new.observation().marker;
         if written.is_some_and(|marker| marker.state == MarkerState::Fresh)
-            && !old.is_declared_new()
-            && self.engine.endpoints[master].server().is_some()
+            && self.state.borrow().remembered[master].is_some()
         {
-            self.engine.notice(TREATED_AS_NEW);
+            self.engine.notice(
+                "the masters have lost their restart markers, as in a flush or an eviction; new \
+                 locks wait until the holders of lost ones have had time to object",
+            );
         }
     }
 
@@ -354,179 +338,6 @@ impl AdmissionDriver {
     pub(crate) fn recheck_admission(&self, master: usize) {
         if self.engine.links()[master].is_up() {
             self.recheck(master);
-        }
-    }
-}
-
-impl State {
-    pub(super) fn new(editor: MarkerEditor) -> Self {
-        let config = editor.config();
-        Self {
-            machine: Admission::new(config),
-            editor,
-            masters: vec![Master::default(); config.masters],
-            remembered: vec![None; config.masters],
-            retries_forbidden: false,
-        }
-    }
-
-    pub(super) fn snapshot(&self, master: usize) -> Option<&Snapshot> {
-        self.masters[master].latest.as_ref()?.as_ref().ok()
-    }
-
-    /// What the master refused or failed to report.
-    fn fault(&self, master: usize) -> Option<Fault> {
-        match self.masters[master].latest.as_ref()? {
-            Ok(snapshot) => snapshot.lineage_refusal.clone(),
-            Err(fault) => Some(fault.clone()),
-        }
-    }
-
-    fn forbids_lineage(&self, master: usize) -> bool {
-        self.fault(master).is_some_and(|it| it.forbids_lineage())
-    }
-
-    fn admission(&self, master: usize) -> Option<Arc<str>> {
-        Some(admission_of(self.machine.admitted(master, Moment::MAX)?))
-    }
-
-    pub(super) fn readmission(&self, master: usize) -> Option<Arc<str>> {
-        let marker = self.machine.admitted(master, Moment::MAX)?;
-        let is_intact = marker.since == ServerTime::ZERO
-            || marker.since == ServerTime::LONG_AGO && self.is_sole_group();
-        (!is_intact).then(|| self.admission(master))?
-    }
-
-    fn is_sole_group(&self) -> bool {
-        self.masters.len() == 1 && self.snapshot(0).is_some_and(|snapshot| snapshot.is_group)
-    }
-
-    /// Whether the master is waiting to vote, or is a group with records to keep current. A
-    /// read-only client stores nothing, so it would always find a change.
-    fn is_watched(&self, master: usize, now: Moment) -> bool {
-        let (Known::Member(from) | Known::Seen(from)) = self.machine.view(master).known else {
-            return false;
-        };
-        let has_records = self
-            .snapshot(master)
-            .is_some_and(|snapshot| snapshot.keys.len() > 2);
-        (from > now || has_records) && self.editor.config().policy != RestartPolicy::ReadOnly
-    }
-
-    pub(super) fn voter(&self, master: usize) -> Voter {
-        let fault = self.fault(master);
-        let cause = self.snapshot(master).and_then(|snapshot| snapshot.cause);
-        Voter {
-            // Asking at time zero returns a quarantine with its end, which `Voter` compares with
-            // the clock.
-            verdict: match self.machine.verdict(master, Moment::ZERO) {
-                _ if self.forbids_lineage(master) => Verdict::Away,
-                // The server itself cannot keep the lineage beside the marker.
-                Verdict::Counts if fault.is_some() => Verdict::Unwatched,
-                verdict => verdict,
-            },
-            fault,
-            cause: cause.unwrap_or(QuarantineCause::Unknown),
-            max_ttl: self.editor.config().max_ttl,
-            is_sole_group: self.is_sole_group(),
-            grant_check: None,
-        }
-    }
-
-    /// The snapshot after `order`, if that changes the marker.
-    pub(super) fn edit(
-        &self,
-        master: usize,
-        order: Order,
-        snapshot: &Snapshot,
-    ) -> Option<Snapshot> {
-        if snapshot.is_invalid() && order.write != Write::AdmitByHand {
-            return None;
-        }
-
-        let others = (0..self.masters.len()).filter(|other| *other != master);
-        let others = others.filter_map(|other| self.snapshot(other).map(Snapshot::observation));
-        let seen = self.editor.corroborate(snapshot.observation(), others);
-        let marker = self.editor.edit(master, order, &seen, &self.remembered)?;
-
-        let mut new = snapshot.with_marker(marker);
-        let before = self.remembered[master];
-        if self.editor.membership(&seen, before).is_none() {
-            let quarantine = self.editor.config().quarantine();
-            new.cause = Some(QuarantineCause::of(snapshot, before, quarantine));
-        }
-        Some(new)
-    }
-
-    fn reset(&mut self, master: usize) {
-        let generation = self.masters[master].generation + 1;
-        self.masters[master] = Master {
-            generation,
-            ..Master::default()
-        };
-    }
-
-    pub(super) fn restart(&mut self, master: usize) {
-        self.machine.handle_connected(master);
-        self.reset(master);
-    }
-
-    fn give_up(&mut self, master: usize) {
-        self.machine.handle_disconnected(master);
-        self.reset(master);
-    }
-
-    /// Reports the result of an operation to the machine.
-    pub(super) fn handle_result(
-        &mut self,
-        master: usize,
-        result: Result<Snapshot, Fault>,
-        now: Moment,
-    ) {
-        let machine = &mut self.machine;
-        let invalid = InvalidMarker::Text;
-        match &result {
-            Ok(snapshot) if snapshot.is_invalid() => machine.handle_invalid_marker(master, invalid),
-            Ok(snapshot) => {
-                let seen = snapshot.observation();
-                let before = self.remembered[master];
-                let reading = Reading {
-                    server: seen.server,
-                    marker: self.editor.interpret(&seen, before),
-                    at: now,
-                };
-                self.remembered[master] = self.editor.membership(&seen, before).or(before);
-                machine.handle_answer(master, &reading);
-            }
-            Err(fault) if fault.kind() == FaultKind::WrongType => {
-                machine.handle_invalid_marker(master, invalid)
-            }
-            Err(fault) if fault.is_unsupported() && !fault.forbids_lineage() => {
-                machine.handle_unreadable(master)
-            }
-            Err(_) => self.give_up(master),
-        }
-
-        self.masters[master].latest = Some(result);
-        self.masters[master].retry = match self.machine.view(master).known {
-            Known::Away => Some(now.plus(RETRY_AFTER)),
-            Known::BadMarker(_) => Some(now.plus(INVALID_RETRY_AFTER)),
-            Known::Unreadable if self.retries_forbidden => Some(now.plus(FORBIDDEN_RETRY_AFTER)),
-            // An external lock takes a new reading for each judgement.
-            _ if self.forbids_lineage(master) && !self.retries_forbidden => {
-                Some(now.plus(INVALID_RETRY_AFTER))
-            }
-            _ => None,
-        };
-    }
-
-    fn handle_time(&mut self, link: &Link, now: Moment) {
-        let retry = &mut self.masters[link.index].retry;
-        if retry.is_some_and(|due| due <= now) {
-            *retry = Some(now.plus(RETRY_AFTER));
-            if link.is_responsive() {
-                self.restart(link.index);
-            }
         }
     }
 }

@@ -10,7 +10,9 @@ use crate::master::restart::snapshot::Snapshot;
 use crate::master::{
     CAUSE_KEY, FLUSH_KEY, Fault, FaultKind, LINEAGE_KEY, QuarantineCause, ServerReport,
 };
-use crate::quorum::{Judgement, MARKER_KEY, MarkerEditor, MarkerState, Moment, RestartPolicy};
+use crate::quorum::{
+    Judgement, MARKER_KEY, Marker, MarkerEditor, MarkerState, Moment, RestartPolicy,
+};
 use crate::sys::clock;
 use redis::Value;
 use std::time::Duration;
@@ -141,6 +143,12 @@ impl<'a> RelayedReading<'a> {
         if let Some(earlier) = earlier {
             let remembered = earlier.marker_to_remember(&process, now).or(earlier.marker);
             state.remembered[MASTER] = remembered.filter(|kept| kept.state == MarkerState::Member);
+            if let known @ Some(_) = earlier.marker_to_remember(&process, now) {
+                state.object(known.map(|kept| Marker {
+                    state: MarkerState::Member,
+                    ..kept
+                }));
+            }
             // This shows a promotion even if the server has refused the record of the lineage.
             old.may_be_replaced = earlier.marker == marker && !process.continues(&earlier.process);
         }

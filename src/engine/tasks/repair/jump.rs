@@ -7,15 +7,17 @@
 use super::{Repairs, Source, changed, highest_floor, repair_reads};
 use crate::answer::Answer;
 use crate::master::commands::parse;
-use crate::master::restart::repair::{Repaired, admission_of, recorded_floor};
+use crate::master::restart::repair::{Repaired, admission_of, earlier_floor, recorded_floor};
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{Fault, FaultKind, QuarantineCause, ask, server_time};
+use crate::master::{Fault, FaultKind, QuarantineCause, ask, own_time, server_time};
 use crate::quorum::{
-    Fence, Marker, Moment, ServerTime, clock_floor, has_clock_gone_back, is_ahead_of_clock,
+    Fence, Marker, Moment, RestartPolicy, ServerTime, clock_floor, has_clock_gone_back,
+    is_ahead_of_clock,
 };
 use crate::sys::clock;
 use futures_util::future::{join_all, try_join_all};
-use std::time::UNIX_EPOCH;
+use redis::Value;
+use std::sync::Arc;
 
 #[derive(Clone, Copy)]
 pub(super) struct Jump {
@@ -27,8 +29,44 @@ pub(super) struct Jump {
 impl Repairs {
     /// The floor that a master's clock gives, if tokens may jump and this host's clock agrees.
     pub(in super::super) fn floor_at(&self, time: ServerTime) -> Option<Fence> {
-        let own = ServerTime::ZERO.plus(clock::wall().duration_since(UNIX_EPOCH).ok()?);
-        clock_floor(time, own).filter(|_| self.engine.core.settings.fence_jump)
+        clock_floor(time, own_time()).filter(|_| self.engine.core.settings.fence_jump)
+    }
+
+    /// Starts the counters of a master whose `records` show no repair, if a roll call has admitted
+    /// it. The caller stores the result, so that other clients continue from the same floor.
+    ///
+    /// No master had a marker, so none has anything to copy, and the floor needs no scan. If tokens
+    /// may not jump, the masters count as new.
+    pub(in super::super) fn start_counters(
+        &self,
+        master: usize,
+        admission: &Arc<str>,
+        records: &[Value],
+        time: ServerTime,
+    ) -> Option<Repaired> {
+        let settings = &self.engine.core.settings;
+        let marker = self.admission.marker(master)?;
+        if !marker.by_roll_call || admission_of(marker) != *admission {
+            return None;
+        }
+
+        let earlier = earlier_floor(records, admission);
+        let floor = match settings.fence_jump {
+            _ if self.unrepaired(master).is_none() => self.floor.get(),
+            true => Some(
+                self.floor_at(time)
+                    .filter(|floor| !has_clock_gone_back(earlier, *floor))?,
+            ),
+            // Strict mode takes no master for new.
+            false if settings.admission.policy == RestartPolicy::Strict => return None,
+            false => earlier,
+        };
+
+        let repaired = Repaired {
+            floor: floor.max(self.floor.get()),
+        };
+        self.set_complete(master, admission, repaired);
+        Some(repaired)
     }
 
     pub(in super::super) fn report_jump(&self) {

@@ -61,10 +61,15 @@ impl Repairs {
             result => result?,
         };
 
-        Ok(match parse::bytes(&reply).map(Marker::parse) {
-            None => false,
-            Some(Ok(marker)) => marker.state == MarkerState::Member,
-            Some(Err(_)) => true,
-        })
+        Ok(
+            match parse::bytes(&reply)
+                .filter(|text| !text.is_empty())
+                .map(Marker::parse)
+            {
+                None => false,
+                Some(Ok(marker)) => marker.state == MarkerState::Member,
+                Some(Err(_)) => true,
+            },
+        )
     }
 }

@@ -125,6 +125,7 @@ fn without_admission_a_server_waits_unless_it_is_new_or_was_judged_before() {
             max_ttl: Duration::from_secs(60),
             drift: Drift::default(),
             policy,
+            roll_call: crate::quorum::ROLL_CALL,
         };
         let process = cleared.process;
         let judged =

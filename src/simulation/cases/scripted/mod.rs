@@ -96,6 +96,7 @@ fn mark(server: &Memory, since: ServerTime) {
         run_id: server.run_id(),
         since,
         max_ttl: span(TTL),
+        by_roll_call: false,
     };
     set(server, MARKER_KEY, marker);
 }

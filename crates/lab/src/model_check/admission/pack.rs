@@ -107,7 +107,7 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
         Known::Away => 0,
         Known::Unread => 1,
         Known::Missing => 2,
-        Known::Fresh => 3,
+        Known::Fresh(_) => 3,
         Known::Inherited => 4,
         Known::Seen(due) => 5 + ticks(due),
         Known::Member(from) => 8 + ticks(from),
@@ -120,7 +120,7 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
             Write::Commit => 2,
             Write::Quarantine => 3,
             Write::Seen => 4,
-            Write::Look | Write::AdmitByHand => {
+            Write::Look | Write::DeclareNew | Write::AdmitByHand => {
                 unreachable!("reads complete at once; manual admission is not modelled")
             }
         };

@@ -43,6 +43,7 @@ pub(super) fn admission_config(policy: RestartPolicy) -> AdmissionConfig {
         max_ttl: MAX_TTL,
         drift: Drift::from_ppm(0),
         policy,
+        roll_call: quorumlock::quorum::ROLL_CALL,
     }
 }
 

@@ -222,7 +222,7 @@ impl<R: Rules> Masters<R> {
     /// attempted. Otherwise a new deployment would look like an old one with masters down.
     fn may_poll(&self, slot: usize, masters: usize) -> bool {
         let known = self.admission.view(slot).known;
-        let is_undecided = matches!(known, Known::Missing | Known::Seen(_) | Known::Fresh);
+        let is_undecided = matches!(known, Known::Missing | Known::Seen(_) | Known::Fresh(_));
         !is_undecided || self.tried.len() == masters
     }
 

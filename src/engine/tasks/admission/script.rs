@@ -1,0 +1,102 @@
+//! Asks a server for the script that identifies its process; `master/restart/script.rs` explains it.
+
+use super::AdmissionDriver;
+use crate::master::commands::parse;
+use crate::master::restart::script::{self, ScriptEvidence};
+use crate::master::restart::snapshot::Snapshot;
+use crate::master::{Fault, FaultKind, SCRIPT_KEY, ask, swap, swapped};
+use crate::quorum::RestartPolicy;
+use redis::Value;
+
+const UNIDENTIFIED: &str = "a restart is noticed only if it empties the server, since this user may \
+    use neither INFO nor SCRIPT LOAD and SCRIPT EXISTS with the key quorumlock:script";
+
+impl AdmissionDriver {
+    /// Completes a reading whose `run_id` cannot judge its marker.
+    pub(super) async fn with_script(
+        &self,
+        master: usize,
+        mut snapshot: Snapshot,
+    ) -> Result<Snapshot, Fault> {
+        let remembered = self.state.borrow().remembered[master];
+        if !snapshot.needs_script(remembered) {
+            return Ok(snapshot);
+        }
+
+        let script = match self.read_script(master, &snapshot).await {
+            Err(fault) if fault.is_unsupported() => {
+                if snapshot.report.run_id.is_none() {
+                    snapshot.refusal = snapshot.report.refusal.clone();
+                    snapshot.refusal = snapshot.refusal.map(|fault| fault.explained(UNIDENTIFIED));
+                }
+                ScriptEvidence::default()
+            }
+            result => result?,
+        };
+        snapshot.handle_script(script, remembered);
+
+        // A user with `INFO` has written the marker. If this fails, the next reading tries again.
+        if snapshot.script_to_record().is_some()
+            && snapshot.observation().live_marker().is_some()
+            && self
+                .write_marker(master, &snapshot, &snapshot)
+                .await
+                .unwrap_or(false)
+        {
+            snapshot.script.has_recorded = Some(true);
+        }
+        Ok(snapshot)
+    }
+
+    async fn read_script(
+        &self,
+        master: usize,
+        snapshot: &Snapshot,
+    ) -> Result<ScriptEvidence, Fault> {
+        let engine = &self.engine;
+        let key = engine.group(master).key(SCRIPT_KEY);
+        if !self.may_set(master, &key).await {
+            return Err(Fault::new(FaultKind::NoPermission));
+        }
+
+        // The marker's key leads a proxy to the server on which both were written.
+        let read = swap(&[&snapshot.keys[0], &key], &[]);
+        let (_, [_, recorded, ..]) = swapped(&engine.query(master, read).await?)?;
+        let recorded = Some(recorded).filter(|hash| !hash.is_empty());
+        let known = self.state.borrow().memories[master].script.clone();
+
+        let has_recorded = self.is_loaded(master, recorded.as_deref()).await?;
+        let has_known = match known == recorded {
+            true => has_recorded,
+            false => self.is_loaded(master, known.as_deref()).await?,
+        };
+        let recorded = recorded.filter(|_| has_recorded == Some(true));
+        let mut loaded = recorded.or(known.filter(|_| has_known == Some(true)));
+
+        // A user with `INFO` only renews a record, which shows that others need it.
+        let is_needed = snapshot.report.run_id.is_none() || has_recorded.is_some();
+        let may_write = engine.core.settings.admission.policy != RestartPolicy::ReadOnly;
+        if loaded.is_none() && is_needed && may_write {
+            let reply = engine.query(master, script::load()).await?;
+            loaded = parse::bytes(&reply).map(<[u8]>::to_vec);
+        }
+
+        Ok(ScriptEvidence {
+            loaded,
+            has_recorded,
+            lacks_known: has_known == Some(false),
+        })
+    }
+
+    async fn is_loaded(&self, master: usize, hash: Option<&[u8]>) -> Result<Option<bool>, Fault> {
+        let Some(hash) = hash else {
+            return Ok(None);
+        };
+        let exists = ask(&[b"SCRIPT", b"EXISTS", hash]);
+        let reply = self.engine.query(master, exists).await?;
+        match reply.as_sequence() {
+            Some([Value::Int(found)]) => Ok(Some(*found == 1)),
+            _ => Err(parse::unexpected("SCRIPT EXISTS", &reply)),
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! The admission machine with its readings, and what a handle remembers across connections.
+//!
+//! It does no I/O, so a dry run or a relayed reading can have one of its own.
+
+use crate::engine::client::{Link, Voter};
+use crate::engine::shared::LockState;
+use crate::master::restart::repair::admission_of;
+use crate::master::restart::snapshot::Snapshot;
+use crate::master::{Fault, FaultKind, QuarantineCause};
+use crate::quorum::{
+    Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Observation, Order, Reading,
+    RestartPolicy, ServerTime, Verdict, Write,
+};
+use crate::sys::clock;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// When to ask again after a transient error, such as LOADING or OOM.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// When to read a marker again that is invalid or forbidden, which an operator has to fix.
+const INVALID_RETRY_AFTER: Duration = Duration::from_secs(2);
+/// The same for a forbidden one on which no lock depends. Each try adds to the ACL's log.
+const FORBIDDEN_RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// The state machine, and the readings that it was given.
+pub(in crate::engine::tasks) struct State {
+    pub(in crate::engine::tasks) machine: Admission,
+    pub(super) editor: MarkerEditor,
+    pub(super) masters: Vec<Master>,
+    /// Each master's latest membership. Unlike the rest, it outlives connections.
+    pub(super) remembered: Vec<Option<Marker>>,
+    pub(super) memories: Vec<Memory>,
+    /// Whether the handle judges external locks, which a forbidden reading does not stop.
+    pub(super) is_observer: bool,
+}
+
+/// The evidence for an objection to a roll call, beside the remembered membership.
+#[derive(Clone, Default)]
+pub(super) struct Memory {
+    /// The hash of a script that the process of that membership has loaded.
+    pub(super) script: Option<Vec<u8>>,
+    /// How many readings have lacked that membership since the keys of held locks were examined.
+    pub(super) unexamined_losses: u64,
+    /// Until when a lock is valid that the master has lost with its marker.
+    pub(super) lost_until: Option<Moment>,
+}
+
+impl Memory {
+    /// Takes the result of an examination that began after this many `losses`.
+    pub(super) fn handle_examined(&mut self, losses: u64, lost: Option<&LockState>) {
+        self.unexamined_losses -= losses;
+        self.lost_until = self.lost_until.max(lost.map(LockState::valid_until));
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Master {
+    /// Tags operations. Incrementing it cancels earlier ones.
+    pub(super) generation: u64,
+    /// When to start over after a failure.
+    pub(super) retry: Option<Moment>,
+    /// The result of the latest operation.
+    pub(super) latest: Option<Result<Snapshot, Fault>>,
+}
+
+impl State {
+    pub(in crate::engine::tasks) fn new(editor: MarkerEditor) -> Self {
+        let config = editor.config();
+        Self {
+            machine: Admission::new(config),
+            editor,
+            masters: vec![Master::default(); config.masters],
+            remembered: vec![None; config.masters],
+            memories: vec![Memory::default(); config.masters],
+            is_observer: false,
+        }
+    }
+
+    pub(in crate::engine::tasks) fn snapshot(&self, master: usize) -> Option<&Snapshot> {
+        self.masters[master].latest.as_ref()?.as_ref().ok()
+    }
+
+    /// What the master refused or failed to report.
+    pub(super) fn fault(&self, master: usize) -> Option<Fault> {
+        match self.masters[master].latest.as_ref()? {
+            Ok(snapshot) => snapshot.refusal.clone(),
+            Err(fault) => Some(fault.clone()),
+        }
+    }
+
+    /// The `snapshot` together with what this handle knows of its master.
+    fn observe(&self, master: usize, snapshot: &Snapshot) -> Observation {
+        let mut seen = snapshot.observation();
+        seen.is_known_process =
+            self.remembered[master].map(|before| snapshot.is_process_of(before));
+        seen.has_lost_lock = self.memories[master].lost_until > Some(clock::now());
+        seen
+    }
+
+    /// Remembers the membership in `snapshot`, and notes if it has replaced another.
+    fn remember(&mut self, master: usize, snapshot: &Snapshot, seen: &Observation) {
+        let before = self.remembered[master];
+        let membership = self.editor.membership(seen, before);
+        let memory = &mut self.memories[master];
+
+        if before.is_some() && membership.map(admission_of) != before.map(admission_of) {
+            memory.unexamined_losses += 1;
+        }
+        if membership.is_some() {
+            self.remembered[master] = membership;
+            memory.script.clone_from(&snapshot.script.loaded);
+            memory.lost_until = None;
+        }
+    }
+
+    fn forbids_lineage(&self, master: usize) -> bool {
+        self.fault(master).is_some_and(|it| it.forbids_lineage())
+    }
+
+    pub(super) fn admission(&self, master: usize) -> Option<Arc<str>> {
+        Some(admission_of(self.machine.admitted(master, Moment::MAX)?))
+    }
+
+    pub(in crate::engine::tasks) fn readmission(&self, master: usize) -> Option<Arc<str>> {
+        let marker = self.machine.admitted(master, Moment::MAX)?;
+        let is_intact = marker.since == ServerTime::ZERO
+            || marker.since == ServerTime::LONG_AGO && self.is_sole_group();
+        (!is_intact).then(|| self.admission(master))?
+    }
+
+    fn is_sole_group(&self) -> bool {
+        self.masters.len() == 1 && self.snapshot(0).is_some_and(|snapshot| snapshot.is_group)
+    }
+
+    /// Whether the master is waiting to vote, or is a group with records to keep current. A
+    /// read-only client stores nothing, so it would always find a change.
+    pub(super) fn is_watched(&self, master: usize, now: Moment) -> bool {
+        let (Known::Member(from) | Known::Seen(from)) = self.machine.view(master).known else {
+            return false;
+        };
+        let has_records = self
+            .snapshot(master)
+            .is_some_and(|snapshot| snapshot.keys.len() > 2);
+        (from > now || has_records) && self.editor.config().policy != RestartPolicy::ReadOnly
+    }
+
+    pub(in crate::engine::tasks) fn voter(&self, master: usize) -> Voter {
+        let fault = self.fault(master);
+        let cause = self.snapshot(master).and_then(|snapshot| snapshot.cause);
+        Voter {
+            // Asking at time zero returns a quarantine with its end, which `Voter` compares with
+            // the clock.
+            verdict: match self.machine.verdict(master, Moment::ZERO) {
+                _ if self.forbids_lineage(master) => Verdict::Away,
+                // The server hides its process, or cannot keep the lineage beside the marker.
+                Verdict::Counts if fault.is_some() => Verdict::Unwatched,
+                verdict => verdict,
+            },
+            fault,
+            cause: cause.unwrap_or(QuarantineCause::Unknown),
+            max_ttl: self.editor.config().max_ttl,
+            is_sole_group: self.is_sole_group(),
+            is_in_roll_call: matches!(self.machine.view(master).known, Known::Fresh(_)),
+            grant_check: None,
+        }
+    }
+
+    /// The snapshot after `order`, if that changes the marker.
+    pub(in crate::engine::tasks) fn edit(
+        &self,
+        master: usize,
+        order: Order,
+        snapshot: &Snapshot,
+    ) -> Option<Snapshot> {
+        if snapshot.is_invalid() && order.write != Write::AdmitByHand {
+            return None;
+        }
+
+        let others = (0..self.masters.len()).filter(|other| *other != master);
+        let others = others.filter_map(|other| self.snapshot(other).map(Snapshot::observation));
+        let seen = self
+            .editor
+            .corroborate(self.observe(master, snapshot), others);
+        let marker = self.editor.edit(master, order, &seen, &self.remembered)?;
+
+        let mut new = snapshot.with_marker(marker);
+        let before = self.remembered[master];
+        if self.editor.membership(&seen, before).is_none() {
+            let quarantine = self.editor.config().quarantine();
+            new.cause = Some(QuarantineCause::of(snapshot, before, quarantine));
+        }
+        Some(new)
+    }
+
+    fn reset(&mut self, master: usize) {
+        let generation = self.masters[master].generation + 1;
+        self.masters[master] = Master {
+            generation,
+            ..Master::default()
+        };
+    }
+
+    pub(in crate::engine::tasks) fn restart(&mut self, master: usize) {
+        self.machine.handle_connected(master);
+        self.reset(master);
+    }
+
+    pub(super) fn give_up(&mut self, master: usize) {
+        self.machine.handle_disconnected(master);
+        self.reset(master);
+    }
+
+    /// Reports the result of an operation to the machine.
+    pub(in crate::engine::tasks) fn handle_result(
+        &mut self,
+        master: usize,
+        result: Result<Snapshot, Fault>,
+        now: Moment,
+    ) {
+        let result =
+            result.map_err(
+                |fault| match fault.is_unsupported() && !fault.forbids_lineage() {
+                    true => fault.of_marker(),
+                    false => fault,
+                },
+            );
+
+        let invalid = InvalidMarker::Text;
+        match &result {
+            Ok(snapshot) if snapshot.is_invalid() => {
+                self.machine.handle_invalid_marker(master, invalid)
+            }
+            Ok(snapshot) => {
+                let seen = self.observe(master, snapshot);
+                let reading = Reading {
+                    server: seen.server,
+                    marker: self.editor.interpret(&seen, self.remembered[master]),
+                    at: now,
+                };
+                self.remember(master, snapshot, &seen);
+                self.machine.handle_answer(master, &reading);
+            }
+            Err(fault) if fault.kind() == FaultKind::WrongType => {
+                self.machine.handle_invalid_marker(master, invalid)
+            }
+            Err(fault) if fault.forbids_marker() => self.machine.handle_unreadable(master),
+            Err(_) => self.give_up(master),
+        }
+
+        let takes_no_lock =
+            self.is_observer || self.editor.config().policy == RestartPolicy::ReadOnly;
+        self.masters[master].latest = Some(result);
+        self.masters[master].retry = match self.machine.view(master).known {
+            Known::Away => Some(now.plus(RETRY_AFTER)),
+            Known::Unreadable if takes_no_lock => Some(now.plus(FORBIDDEN_RETRY_AFTER)),
+            Known::BadMarker(_) | Known::Unreadable => Some(now.plus(INVALID_RETRY_AFTER)),
+            // An external lock takes a new reading for each judgement.
+            _ if self.forbids_lineage(master) && !self.is_observer => {
+                Some(now.plus(INVALID_RETRY_AFTER))
+            }
+            _ => None,
+        };
+    }
+
+    pub(super) fn handle_time(&mut self, link: &Link, now: Moment) {
+        let retry = &mut self.masters[link.index].retry;
+        if retry.is_some_and(|due| due <= now) {
+            *retry = Some(now.plus(RETRY_AFTER));
+            if link.is_responsive() {
+                self.restart(link.index);
+            }
+        }
+    }
+}

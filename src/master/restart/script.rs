@@ -1,0 +1,82 @@
+//! Identifies a server's process by a loaded script, for users who may not run `INFO`.
+//!
+//! A server's scripts survive a flush, but not a restart or a promotion. So a client loads a script
+//! that nobody else has, and records its hash beside the marker. If that script is gone, the marker
+//! is about an earlier process.
+//!
+//! Such a client writes [`RunId::HIDDEN`] in its markers, and takes any other `run_id` for that of the
+//! running process. A client with `INFO` accepts such a marker while the script is loaded.
+
+use super::snapshot::Snapshot;
+use crate::master::ask;
+use crate::quorum::{Marker, RunId};
+use crate::sys::random;
+use redis::Cmd;
+
+/// What the scripts of a server show about its process.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ScriptEvidence {
+    /// The hash of a script that the running process has.
+    pub(crate) loaded: Option<Vec<u8>>,
+    /// Whether the recorded script is still loaded; `None` without a record.
+    pub(crate) has_recorded: Option<bool>,
+    /// The script by which this client knew the master is gone.
+    pub(crate) lacks_known: bool,
+}
+
+impl ScriptEvidence {
+    /// Whether a script shows that an earlier process has ended.
+    pub(super) fn shows_a_restart(&self) -> bool {
+        self.has_recorded == Some(false) || self.lacks_known
+    }
+}
+
+/// Loads a script that no other process has.
+pub(crate) fn load() -> Cmd {
+    let text = format!("return 'quorumlock {}'", random::token().as_str());
+    ask(&[b"SCRIPT", b"LOAD", text.as_bytes()])
+}
+
+impl Snapshot {
+    /// Whether the `run_id` alone cannot judge the marker, or a new marker must renew the record.
+    pub(crate) fn needs_script(&self, remembered: Option<Marker>) -> bool {
+        let stored = self.observation().marker;
+        self.report.run_id.is_none_or(|run_id| {
+            stored.is_some_and(|marker| marker.run_id != run_id)
+                || remembered.is_some_and(|marker| marker.run_id == RunId::HIDDEN)
+        })
+    }
+
+    /// Takes the `script` into account. `remembered` is this client's latest membership.
+    pub(crate) fn handle_script(&mut self, script: ScriptEvidence, remembered: Option<Marker>) {
+        if let Some(marker) = self.observation().marker {
+            // A snapshot may be older than the record, and a new client then records the new process.
+            let is_handled = script.has_recorded == Some(true) && remembered != Some(marker);
+            let is_stale = script.has_recorded == Some(false) || script.lacks_known && !is_handled;
+
+            let is_own = match self.report.run_id {
+                Some(_) => marker.run_id == RunId::HIDDEN && script.has_recorded == Some(true),
+                None => true,
+            };
+            if is_own && !is_stale {
+                self.report.facts.run_id = marker.run_id;
+            }
+            self.may_be_replaced = is_stale && self.report.run_id != Some(marker.run_id);
+        }
+        self.script = script;
+    }
+
+    /// Whether this is the process on which this client has seen the membership `before`.
+    pub(crate) fn is_process_of(&self, before: Marker) -> bool {
+        match self.report.run_id {
+            Some(run_id) if before.run_id != RunId::HIDDEN => run_id == before.run_id,
+            _ => !self.script.lacks_known,
+        }
+    }
+
+    /// The hash to record with this marker, unless the record is current or shows the marker stale.
+    pub(crate) fn script_to_record(&self) -> Option<&[u8]> {
+        let is_due = self.script.has_recorded != Some(true) && !self.may_be_replaced;
+        self.script.loaded.as_deref().filter(|_| is_due)
+    }
+}
