@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use crate::MARKER;
 use crate::clock::{Stopwatch, poll};
 use crate::ports::free_port;
 use crate::process::Process;
@@ -89,6 +90,7 @@ pub struct ServerBuilder {
     port: Option<u16>,
     socket: bool,
     shifted_clock: bool,
+    undeclared: bool,
     pub(crate) tls: Option<TlsFiles>,
     /// The configuration file that makes it a Sentinel.
     pub(crate) sentinel: Option<String>,
@@ -153,7 +155,16 @@ impl ServerBuilder {
         self
     }
 
+    /// Leaves the server as a user would start it, so that the first lock waits for a roll call.
+    #[must_use]
+    pub fn undeclared(mut self) -> Self {
+        self.undeclared = true;
+        self
+    }
+
     /// Starts the server and waits until it answers a PING.
+    ///
+    /// Like `quorumlock masters start`, it declares the server new, so that tokens start at 1.
     ///
     /// # Errors
     /// * the binary is not installed;
@@ -171,7 +182,14 @@ impl ServerBuilder {
         for _ in 0..20 {
             let config = self.config(program.clone(), folder.path())?;
             match config.launch() {
-                Ok(process) => return Ok(Server::new(config, process, folder)),
+                Ok(process) => {
+                    let server = Server::new(config, process, folder);
+                    if !self.undeclared && self.sentinel.is_none() {
+                        // A replica or a cluster node refuses it, and needs none.
+                        drop(server.command(&[b"SET", MARKER, b"", b"NX"]));
+                    }
+                    return Ok(server);
+                }
                 Err(error @ StartError::PortTaken(_)) if self.port.is_none() => taken = error,
                 Err(error) => return Err(error),
             }

@@ -52,15 +52,27 @@ pub(super) fn refuse_old(program: &Path) -> Result<(), LocalError> {
 pub(super) fn start(dir: &Path, mut state: State, count: usize) -> Result<State, LocalError> {
     state.write(dir)?;
     let mut started = (0..count).try_for_each(|_| start_one(dir, &mut state));
-    if state.is_group() {
-        started = started.and_then(|()| group::prepare(&state));
-    }
+    started = started.and_then(|()| match state.is_group() {
+        true => group::prepare(&state),
+        false => (state.masters.iter()).try_for_each(|master| declare_new(master.port)),
+    });
     if let Err(error) = started {
         end(dir, &state)?;
         state.remove(dir)?;
         return Err(error);
     }
     Ok(state)
+}
+
+/// Tells clients by a blank marker that the server was never used, so that it needs no roll call.
+///
+/// A real marker would also fix the maximum TTL, which is left to the first client.
+fn declare_new(port: u16) -> Result<(), LocalError> {
+    let written = ask(port, &["SET", "quorumlock:member", ""]);
+    written.map(drop).ok_or_else(|| LocalError::NotReady {
+        port,
+        log: "it refused a write".to_owned(),
+    })
 }
 
 fn start_one(dir: &Path, state: &mut State) -> Result<(), LocalError> {
