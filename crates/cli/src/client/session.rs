@@ -82,7 +82,7 @@ async fn run_on(
 }
 
 /// Like [`run`], with the handle that `connecting` returns.
-pub(crate) async fn run_after(
+async fn run_after(
     connecting: impl Future<Output = Result<Redlock, Failure>>,
     settings: &Settings,
     waiting: Option<&Waiting>,

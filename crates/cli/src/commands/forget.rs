@@ -6,8 +6,8 @@ use quorumlock::Redlock;
 use quorumlock::any::Lock;
 use serde_json::{Map, Value, json};
 
-use super::unmarked;
 use crate::args::Forget;
+use crate::client::session;
 use crate::client::settings::{self, Settings};
 use crate::client::waiting::Waiting;
 use crate::output::failure::Failure;
@@ -33,23 +33,7 @@ pub(crate) async fn forget(
             waiting.perform(lock, Lock::forget_period).await?,
         ))
     };
-    let skip = async |redlock: &Redlock| {
-        // An invalid name is still an error.
-        redlock.status(&resource).await?;
-        Ok(Answer {
-            note: String::new(),
-            ..answer(&resource, None)
-        })
-    };
-    unmarked::run_without_admitting(
-        Redlock::builder().identify(),
-        settings,
-        Some(waiting),
-        unmarked::Subject::Job(&resource),
-        delete,
-        skip,
-    )
-    .await
+    session::run(settings, Some(waiting), delete).await
 }
 
 #[cfg(feature = "postgres")]
@@ -63,12 +47,12 @@ async fn forget_on_postgres(
         let forgotten = waiting
             .perform(locks.lock(resource), Lock::forget_period)
             .await;
-        crate::client::session::close_any(&locks).await;
+        session::close_any(&locks).await;
         Ok(answer(resource, forgotten?))
     };
 
     // A signal needs no cleanup, since the lock ends with this process.
-    crate::client::session::run_unconnected(settings, delete).await
+    session::run_unconnected(settings, delete).await
 }
 
 fn answer(resource: &[u8], start: Option<SystemTime>) -> Answer {

@@ -4,7 +4,6 @@ use quorumlock::__private::repair_masters;
 use quorumlock::{Answer as Reply, FaultKind, MasterAnswer, Membership, Redlock, Restarts};
 use serde_json::json;
 
-use super::unmarked;
 use crate::args::Maintenance;
 use crate::client::session;
 use crate::client::settings::Settings;
@@ -26,17 +25,7 @@ pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Resul
         } => return Err(Failure::usage(UNCONFIRMED)),
         Maintenance::BoundFences { .. } => Restarts::ReadOnly,
         Maintenance::Admit { .. } | Maintenance::SetMaxTtl { .. } => Restarts::Off,
-        Maintenance::Repair { .. } => {
-            return unmarked::run_without_admitting(
-                Redlock::builder(),
-                settings,
-                None,
-                unmarked::Subject::AllData,
-                work,
-                nothing_to_repair,
-            )
-            .await;
-        }
+        Maintenance::Repair { .. } => settings.restarts(),
     };
     session::run_with(settings, restarts, None, work).await
 }
@@ -65,13 +54,9 @@ async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Fail
 /// Says which quarantines a repair is about to wait for.
 fn announce_waits(redlock: &Redlock) {
     let memberships = redlock.memberships();
-    let must_fail = [
-        Membership::Unknown,
-        Membership::BadMarker,
-        Membership::Unwatched,
-    ]
-    .iter()
-    .any(|it| memberships.contains(it));
+    let must_fail = [Membership::Unknown, Membership::BadMarker]
+        .iter()
+        .any(|it| memberships.contains(it));
     let left = |membership| match membership {
         Membership::Quarantined { left } => Some(left),
         Membership::Undecided { left } if !must_fail => left,
@@ -104,25 +89,7 @@ async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer
             return failure;
         }
 
-        // No repair in this mode can succeed for a user who cannot detect restarts.
-        let is_unwatched = |membership: &Membership| *membership == Membership::Unwatched;
-        match redlock.memberships().iter().all(is_unwatched) {
-            true => failure.adding("; if no client detects restarts either, pass --restarts off"),
-            false => failure.adding("; if fencing tokens cannot jump, see --accept-loss"),
-        }
-    })
-}
-
-/// The result for empty masters. Its JSON is that of any repair with nothing to copy.
-async fn nothing_to_repair(redlock: &Redlock) -> Result<Answer, Failure> {
-    // The status of any name lists the masters.
-    let status = redlock.status("repair").await?;
-    let masters = status.masters().iter().enumerate().map(|(index, master)| {
-        json!({"index": index, "address": master.address(), "answer": "granted", "detail": null})
-    });
-    Ok(Answer {
-        json: Some(json!({"masters": Vec::from_iter(masters)})),
-        ..Answer::only(Exit::Done)
+        failure.adding("; if fencing tokens cannot jump, see --accept-loss")
     })
 }
 

@@ -17,4 +17,3 @@ pub(crate) mod run;
 mod slot;
 pub(crate) mod status;
 pub(crate) mod study;
-mod unmarked;
