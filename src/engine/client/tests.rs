@@ -289,7 +289,7 @@ impl Fixture {
 /// A command without its token. A script has its name in place of `EVAL`, the text and the number of
 /// keys.
 fn describe(cmd: &redis::Cmd) -> String {
-    use Script::{AcquireFenced, AcquireFloored, Delete, Raise, Release, RollCall, Spread};
+    use Script::{AcquireFenced, AcquireFloored, Delete, Preflight, Raise, Release, Spread};
 
     let mut words = Vec::from_iter(cmd.args_iter().filter_map(|arg| match arg {
         redis::Arg::Simple(word) => Some(String::from_utf8_lossy(word).into_owned()),
@@ -297,7 +297,7 @@ fn describe(cmd: &redis::Cmd) -> String {
     }));
     if words[0] == "EVAL" {
         let fencing = [AcquireFenced, AcquireFloored, Raise, Spread];
-        let others = [Script::Extend, Delete, Release, RollCall];
+        let others = [Script::Extend, Delete, Release, Preflight];
         let mut scripts = fencing.iter().chain(&others);
         let script = scripts.find(|script| script.text() == words[1]);
         let name = script.map_or("EVAL".to_owned(), |script| format!("{script:?}"));

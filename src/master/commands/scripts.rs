@@ -124,7 +124,7 @@ scripts! {
     Touch = "touch",
     /// KEYS: lock. Returns 0 after a write that changes nothing, whether or not the key exists. A
     /// replica refuses it. It names the lock because an ACL may allow no other key.
-    RollCall = "roll_call",
+    Preflight = "preflight",
 }
 
 impl Script {

@@ -34,7 +34,7 @@ const SCRIPTS: [Script; 21] = [
     Script::Bound,
     Script::Swap,
     Script::Touch,
-    Script::RollCall,
+    Script::Preflight,
 ];
 
 struct Bench {

@@ -81,7 +81,7 @@ pub(super) fn run(
         Script::Bound => floors::bound(store, call),
         Script::Swap => swap(store, call),
         Script::Touch => touch(store, call),
-        Script::RollCall => Ok(Value::Int(0)),
+        Script::Preflight => Ok(Value::Int(0)),
         Script::MaySet | Script::MayList => Ok(Value::Int(1)),
     }
 }

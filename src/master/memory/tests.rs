@@ -78,7 +78,7 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
     let same = |cmd: Cmd| (cmd.clone(), cmd);
     let floors = draw.of(&[false, true]);
     match draw.below(23) {
-        22 => same(Script::RollCall.eval([name].iter())),
+        22 => same(Script::Preflight.eval([name].iter())),
         21 => same(Script::Existing.eval(["a", "b"].iter())),
         17 | 18 => same(acquire_floored(&set, &token, ttl)),
         19 | 20 => same(move_into_floors(set.as_slice())),

@@ -119,7 +119,7 @@ fn an_attempt_at_the_deadline_does_not_hide_an_outage() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_roll_call_leaves_a_demoted_primary() {
+fn a_preflight_leaves_a_demoted_primary() {
     passes(&Plan {
         seed: 416285764,
         masters: 1,

@@ -91,8 +91,8 @@ impl Group {
         let (server, node) = (&self.servers[index], state.node(index));
         let (before, reply) = (server.snapshot(), run());
         let script = (words[0] == b"EVAL").then(|| script_name(&words[1]));
-        // A replica refuses the roll call, although it changes nothing.
-        let is_refused = node.upstream.is_some() && script.as_deref() == Some("RollCall");
+        // A replica refuses the preflight, although it changes nothing.
+        let is_refused = node.upstream.is_some() && script.as_deref() == Some("Preflight");
         if script.as_deref() != Some("Touch") && !is_refused && server.snapshot() == before {
             return reply;
         }

@@ -120,7 +120,7 @@ fn decode(request: &Request) -> Option<LockRequest> {
         }
         "SET" => decoded(RequestKind::Set, word(2), ttl(5)),
         "SETNX" => decoded(RequestKind::Set, word(2), None),
-        "EVAL" if word(1)?.starts_with("-- roll call") => None,
+        "EVAL" if word(1)?.starts_with("-- preflight") => None,
         "PEXPIRE" if word(1)? == RESOURCE => decoded(RequestKind::Expire, None, ttl(2)),
         "DEL" => decoded(RequestKind::Release, None, None),
         "DELIFEQ" => decoded(RequestKind::Release, word(2), None),

@@ -32,7 +32,7 @@ fn a_master_that_restarts_during_a_probe_does_not_vote() {
 }
 
 #[test]
-fn a_master_that_reconnects_during_a_roll_call_gives_no_fencing_token() {
+fn a_master_that_reconnects_during_a_preflight_gives_no_fencing_token() {
     // Two masters have lately been slower than the timeout.
     let mut fixture = Fixture::new(3);
     let _slow = fixture.acquire("slow");
@@ -43,7 +43,7 @@ fn a_master_that_reconnects_during_a_roll_call_gives_no_fencing_token() {
 
     let mut result = fixture.acquire_fenced("a");
     for master in 0..3 {
-        assert_eq!(fixture.commands(master), ["RollCall a"]);
+        assert_eq!(fixture.commands(master), ["Preflight a"]);
     }
     fixture.reconnect(2);
     fixture.exchange(2, &Value::Int(0));

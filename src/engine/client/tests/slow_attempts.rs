@@ -143,7 +143,7 @@ fn a_key_is_recreated_on_a_restarted_master_only_if_the_lock_outlasts_any_unchec
 }
 
 #[test]
-fn a_fenced_attempt_starts_with_a_roll_call_while_a_quorum_is_silent() {
+fn a_fenced_attempt_starts_with_a_preflight_while_a_quorum_is_silent() {
     let mut fixture = Fixture::new(3);
     let _unanswered = fixture.acquire("other");
     (0..3).for_each(|master| assert_eq!(fixture.written(master), 1));
@@ -151,5 +151,5 @@ fn a_fenced_attempt_starts_with_a_roll_call_while_a_quorum_is_silent() {
     fixture.now = fixture.now.plus(TIMEOUT);
 
     let _result = fixture.acquire_fenced("a");
-    assert_eq!(fixture.commands(2), ["RollCall a"]);
+    assert_eq!(fixture.commands(2), ["Preflight a"]);
 }
