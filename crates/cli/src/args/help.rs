@@ -291,13 +291,11 @@ Waits for the job's lock, and deletes the record of `run --once-per` on every
 master. If any master does not answer, the exit status is 69: its copy still
 counts when it is back, so repeat the command then.
 
-If an --at-most-once job is refused because a restart may have lost its record,
-check that it has not run. This command then ends the refusal, for this job and
-this loss.
+If an --at-most-once job is refused because the masters may have lost its
+record, check that it has not run. This command then ends the refusal, for this
+job and this loss.
 
-If no master has been admitted, as when all clients use --restarts off, it
-deletes the record and admits none. Emptied masters look the same. If their
-clients use --restarts strict, pass that too, or the job may still be refused.
+If your clients use --restarts off, pass that too.
 
 With a postgres:// URL, it deletes the job's row. A restart loses none there.
 
@@ -371,9 +369,9 @@ Start throwaway masters, or maintain your own.
 persistence. It prints a table on standard error, and shell code on standard
 output that sets QUORUMLOCK_MASTERS and unsets the conflicting
 QUORUMLOCK_MASTERS_FILE. On failure it prints `false`, so that `eval` fails too.
-Dead masters are restarted empty on their old ports, and are quarantined for the
-maximum TTL or until `masters admit`. After `stop`, unset QUORUMLOCK_MASTERS
-yourself.
+New masters need no admission. Dead ones are restarted empty on their old ports,
+and can be quarantined for the maximum TTL or until `masters admit`. After
+`stop`, unset QUORUMLOCK_MASTERS yourself.
 
 With --json: {\"masters\": [{index, url, pid, state}], \"dir\"}, where state is
 running, silent or dead.";
@@ -387,7 +385,7 @@ Examples:
   quorumlock masters stop";
 
 pub(crate) const ADMIT: &str = "\
-Let masters vote immediately, skipping quarantine.
+Let masters vote immediately, skipping a quarantine or roll call.
 
 You vouch that these masters have lost no lock that may still be held. That is
 true of servers that were never used, and not of one that has just restarted or
@@ -405,7 +403,8 @@ start-up script: that would also admit a group that has lost its data. A restart
 or failover needs no admission.
 
 Admit the masters of a new deployment together, and before their first use.
-Otherwise fencing tokens jump to the clock, as after a loss.
+Otherwise they count as emptied: fencing tokens start at the clock, and
+--at-most-once jobs are refused for the current period.
 
 With --json: {\"masters\": [{index, address, answer, detail}]}.";
 
@@ -426,11 +425,9 @@ fails if the user may not access the records of one.
 
 Run it after each change of the list of masters too.
 
-If no master has been admitted, as when all clients use --restarts off, it
-raises each counter and record to the highest on any master. It then admits
-none, and does not wait. Emptied masters look the same. If their clients use
---restarts strict, pass that too, so that it waits for the quarantine.
-Once a master has been admitted, it refuses --restarts off.
+If your clients use --restarts off, pass that too. It then raises each counter
+and record to the highest on any master, and does not wait. Once a master has
+been admitted, it refuses --restarts off.
 
 With --json: {\"masters\": [{index, address, answer, detail}]}.";
 

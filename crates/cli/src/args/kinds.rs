@@ -66,8 +66,8 @@ pub(crate) struct Periodic {
     pub(crate) offset: Option<Duration>,
     /// Record the period first, so that not even a crash repeats COMMAND
     ///
-    /// Neither does a failure. Exits with 69 if too many masters have restarted in this period to tell
-    /// whether COMMAND has run, or if the record is not confirmed.
+    /// Neither does a failure. Exits with 69 if too many masters were started or emptied in this period
+    /// to tell whether COMMAND has run, or if the record is not confirmed.
     #[arg(long, requires = "once_per", conflicts_with_all = ["shared", "permits"], help_heading = PERIODIC)]
     pub(crate) at_most_once: bool,
 }

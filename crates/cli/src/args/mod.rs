@@ -77,11 +77,11 @@ pub(crate) struct Globals {
     pub(crate) next_max_ttl: Option<Duration>,
     /// Restart policy: default, strict, off or watchful [variable: QUORUMLOCK_RESTARTS]
     ///
-    /// default quarantines a restarted master for the maximum TTL, and uses a new deployment
-    /// immediately if all masters are reachable. strict makes a new deployment wait too, for the
-    /// maximum TTL or `masters admit`. watchful rechecks each master on every acquisition, which
-    /// also detects a flush. off disables the checks, and is safe only if every write is fsynced and
-    /// no master ever fails over or returns without its data. Use the same policy on all clients.
+    /// default quarantines a restarted master for the maximum TTL. New or emptied masters vote after
+    /// a roll call of 2s, unless a running client knows of a loss. strict quarantines those too,
+    /// unless you run `masters admit`. watchful also detects a master that was replaced behind an open
+    /// connection. off disables the checks, and is safe only if every write is fsynced and no master
+    /// ever fails over or returns without its data. Use the same policy on all clients.
     #[arg(long, global = true, value_name = "HOW", value_parser = parse_restarts)]
     pub(crate) restarts: Option<Restarts>,
     /// Per-master reply timeout (default: TTL/10, between 50ms and 1s) [variable:
