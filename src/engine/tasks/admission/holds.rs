@@ -12,7 +12,9 @@ use crate::master::ask;
 use crate::master::commands::parse;
 use crate::quorum::{HOLD_CHECK, Moment, Readers, RestartPolicy};
 use crate::sys::clock;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
+use std::future::ready;
 use std::sync::Arc;
 
 /// How many keys one request reads. After a flush, the first page decides.
@@ -69,8 +71,22 @@ impl AdmissionDriver {
         Some(())
     }
 
-    /// A lock that `master` has granted and no longer has, and on which a caller still relies.
+    /// A lock that `master` has lost, or else one that another master has. Those that never had its
+    /// key must not vote either, since the holder may be unable to reach all that had.
     async fn find_lost_lock(&self, master: usize) -> Option<Option<Arc<LockState>>> {
+        if let Some(lock) = self.find_lost_lock_on(master).await? {
+            return Some(Some(lock));
+        }
+
+        let others = (0..self.engine.quorum_config.masters).filter(|other| *other != master);
+        let searches =
+            FuturesUnordered::from_iter(others.map(|other| self.find_lost_lock_on(other)));
+        let mut found = searches.filter_map(|result| ready(result.flatten()));
+        Some(found.next().await)
+    }
+
+    /// A lock that `master` has granted and no longer has, and on which a caller still relies.
+    async fn find_lost_lock_on(&self, master: usize) -> Option<Option<Arc<LockState>>> {
         let holds = self.engine.holds();
         let granted = holds
             .iter()
