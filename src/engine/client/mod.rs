@@ -245,6 +245,11 @@ impl Client {
         self.cx.links.set_voters(voters, idle, in_roll_call);
     }
 
+    /// The handle was closed, so its attempts must not wait for a roll call.
+    pub(super) fn handle_close(&mut self) {
+        self.roll_call.handle_close();
+    }
+
     /// A new socket to `master` has completed its handshake.
     pub(super) fn handle_connected(&mut self, master: usize, now: Moment) {
         self.cx.links[master].set_status(Status::Up, now);

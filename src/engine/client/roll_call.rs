@@ -47,6 +47,11 @@ impl RollCallQueue {
         first.map_or(Moment::MAX, |(since, _)| since.plus(self.limit))
     }
 
+    /// Holds no attempt back any more.
+    pub(super) fn handle_close(&mut self) {
+        self.limit = Duration::ZERO;
+    }
+
     pub(super) fn clear(&mut self) {
         self.waiting.clear();
     }

@@ -120,6 +120,10 @@ impl TaskContext {
         self.client().handle_verdicts(voters, idle, in_roll_call);
     }
 
+    pub(super) fn handle_close(&self) {
+        self.client().handle_close();
+    }
+
     pub(super) fn begin_attempt(&self, acquire: Acquire, counters: Counters) {
         self.client()
             .begin_attempt(acquire, Some(counters), clock::now());
@@ -155,11 +159,12 @@ impl TaskContext {
         holds.map(|(_, lock)| lock).collect()
     }
 
-    /// Waits for the end of a roll call, if one is running.
+    /// Waits for the end of a roll call, if one is running and the handle is open.
     pub(super) async fn after_roll_call(&self) {
         if self.links().is_in_roll_call() {
             let deadline = clock::now().plus(self.core.settings.roll_call_limit());
-            let done = || self.links().is_past_roll_call(clock::now());
+            let done =
+                || self.links().is_past_roll_call(clock::now()) || self.core.check_open().is_err();
             self.wait_until(deadline, done).await;
         }
     }

@@ -149,6 +149,10 @@ impl Tasks {
     pub(super) async fn drain(&self, limit: Duration) -> PendingCleanup {
         let engine = &self.engine;
         let deadline = clock::now().plus(limit);
+        if engine.core.check_open().is_err() {
+            engine.handle_close();
+        }
+
         // Tasks that earlier jobs spawned get to queue their deletes.
         tokio::task::yield_now().await;
 
