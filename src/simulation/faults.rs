@@ -100,6 +100,7 @@ impl Faults {
             Kind::Hang(offset) => Kind::Hang(master(offset)),
             Kind::Reject(offset, code) => Kind::Reject(master(offset), code),
             Kind::Flush(offset) => Kind::Flush(master(offset)),
+            Kind::Evict(offset) => Kind::Evict(master(offset)),
             Kind::Jump(offset, by) => Kind::Jump(master(offset), by),
             Kind::Death(offset) => Kind::Death(client(offset)),
             Kind::Pause(offset, threads) => Kind::Pause(client(offset), threads),

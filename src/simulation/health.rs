@@ -2,9 +2,7 @@
 
 use super::group::NODES;
 use super::history::{History, Outage, Request};
-use super::plan::{
-    FOREVER, Fault, Kind, Millis, NEXT_MAX_TTL, Plan, Procedure, Replicated, TIMEOUT, TTL,
-};
+use super::plan::{FOREVER, Fault, Kind, Millis, Plan, Procedure, Replicated, TIMEOUT, Threads};
 use super::time::now;
 use crate::config::Topology;
 use crate::lock::Restarts;
@@ -82,7 +80,7 @@ impl<'a> Health<'a> {
     fn is_group_healthy(self, client: usize, group: Replicated) -> bool {
         let primary = self.server_of(0);
         let health = Self {
-            from: self.from.saturating_sub(TTL),
+            from: self.from.saturating_sub(self.plan.ttl),
             ..self
         };
         let is_free_of = |kind| {
@@ -134,7 +132,8 @@ impl<'a> Health<'a> {
             from <= self.until && until.saturating_add(after) >= self.from
         };
         // In strict mode a new deployment is quarantined too.
-        if self.plan.restarts == Restarts::Strict && self.from <= NEXT_MAX_TTL + RECOVERY {
+        if self.plan.restarts == Restarts::Strict && self.from <= self.plan.quarantine() + RECOVERY
+        {
             return false;
         }
         let mut delay = 0;
@@ -159,7 +158,7 @@ impl<'a> Health<'a> {
             .outages
             .iter()
             .filter(|outage| outage.master == master);
-        let quarantine = |applies| if applies { NEXT_MAX_TTL } else { 0 };
+        let quarantine = |applies| if applies { self.plan.quarantine() } else { 0 };
         delay <= TOLERATED_DELAY
             && !outages.any(|outage| {
                 overlaps(
@@ -211,6 +210,27 @@ impl<'a> Health<'a> {
                 || outages.any(|outage| {
                     outage.master == master && outage.is_down && spans(outage.from, outage.until)
                 }))
+    }
+
+    /// Whether the engine of `client` was running, and had a working route to `master`. A brief
+    /// interruption of its connection does not count.
+    pub(super) fn is_in_touch(self, client: usize, master: usize) -> bool {
+        let overlaps = |from: Millis, until: Millis| from <= self.until && until > self.from;
+        let separates = |Fault(kind, from, until): &Fault| {
+            overlaps(*from, *until)
+                && match *kind {
+                    Kind::Cut(link, _) => link.covers(client, master),
+                    Kind::Delay(link, delay) => {
+                        link.covers(client, master) && delay > TOLERATED_DELAY
+                    }
+                    Kind::Pause(other, threads) => {
+                        other == client && threads != Threads::Application
+                    }
+                    Kind::Hang(other) | Kind::Reject(other, _) => other == master,
+                    _ => false,
+                }
+        };
+        !self.history.faults.iter().any(separates) && !self.met_silence(client, master)
     }
 
     /// Whether `client` ran into a silent socket to `master`, which an idle one does long after the
@@ -282,7 +302,7 @@ impl<'a> Health<'a> {
     fn is_intact(self, master: usize) -> bool {
         self.suspect_since(master).is_none_or(|lost| {
             self.history.repairs.iter().any(|began| {
-                (lost..self.from.saturating_sub(NEXT_MAX_TTL + RECOVERY)).contains(began)
+                (lost..self.from.saturating_sub(self.plan.quarantine() + RECOVERY)).contains(began)
             })
         })
     }

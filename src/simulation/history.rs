@@ -1,7 +1,7 @@
 //! What happened in one simulated run: the faults, and what the clients observed.
 
 use super::checks::{Check, Violation};
-use super::network::{Queued, Silence};
+use super::network::{MarkerChange, Queued, Silence};
 use super::plan::{Fault, Job, Millis};
 use super::time::now;
 use crate::error::Error;
@@ -19,7 +19,8 @@ pub(super) struct History {
     pub(super) demands: Vec<Demand>,
     pub(super) calls: Vec<Call>,
     pub(super) outages: Vec<Outage>,
-    /// The network writes these.
+    /// The network writes these two.
+    pub(super) markers: Arc<Mutex<Vec<MarkerChange>>>,
     pub(super) silences: Arc<Mutex<Vec<Silence>>>,
     /// Filled in when the history ends.
     pub(super) queued: Vec<Queued>,

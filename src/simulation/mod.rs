@@ -18,5 +18,6 @@ mod plan;
 mod search;
 mod shrink;
 mod time;
+mod without_info;
 mod workload;
 mod world;

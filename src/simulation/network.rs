@@ -8,6 +8,7 @@ use super::plan::{Direction, FOREVER, Fault, Kind, Link, Millis};
 use super::time::{now, sleep_until, span};
 use crate::config::group::Node;
 use crate::master::{Memory, Route, Stream};
+use crate::quorum::{MARKER_KEY, Marker};
 use crate::sys::{lock, random};
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, VecDeque};
@@ -31,6 +32,15 @@ pub(super) struct Network {
     /// The ID under which each client's current handle joins queues.
     pub(super) queue_ids: Mutex<BTreeMap<usize, String>>,
     pub(super) queued: Mutex<Vec<Queued>>,
+    pub(super) markers: Arc<Mutex<Vec<MarkerChange>>>,
+}
+
+/// When a server first replied with this marker in its store.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MarkerChange {
+    pub(super) at: Millis,
+    pub(super) server: usize,
+    pub(super) marker: Option<Marker>,
 }
 
 /// When a master replied to `client`, its stored queue for `key` had another handle further ahead.
@@ -75,6 +85,7 @@ impl Network {
             silences: Arc::default(),
             queue_ids: Mutex::default(),
             queued: Mutex::default(),
+            markers: Arc::default(),
         })
     }
 
@@ -119,6 +130,18 @@ impl Path {
         if let Some(handle) = lock(&self.network.queue_ids).get(&client) {
             let keys = self.server.queues_with_others_before(handle).into_iter();
             lock(&self.network.queued).extend(keys.map(|key| Queued { at, client, key }));
+        }
+    }
+
+    fn record_marker(&self) {
+        let stored = self.server.string(MARKER_KEY.as_bytes());
+        let marker = stored.and_then(|(text, _)| Marker::parse(&text).ok());
+        let (at, server) = (now(), self.master);
+
+        let changes = &mut *lock(&self.network.markers);
+        let latest = changes.iter().rfind(|change| change.server == server);
+        if latest.and_then(|change| change.marker) != marker {
+            changes.push(MarkerChange { at, server, marker });
         }
     }
 
@@ -307,6 +330,7 @@ impl AsyncWrite for Socket {
         };
         if self.sends == Direction::Replies {
             self.path.record_queues();
+            self.path.record_marker();
         }
         self.send(Arc::clone(&segment.bytes));
         self.path.network.faults.handle_segment(&segment);

@@ -1,6 +1,7 @@
 //! The plan of one history: its clients, the operator's procedure and the faults.
 
 use super::group::OTHERS;
+use super::health::RECOVERY;
 use crate::config::Topology;
 use crate::lock::Restarts;
 
@@ -11,8 +12,14 @@ pub(super) const FOREVER: Millis = Millis::MAX;
 /// The client index of `status` commands. No fault names it, and its requests fire no trigger.
 pub(super) const INSPECTOR: usize = 999;
 
-/// The TTL of every lock, and the deployment's first maximum TTL.
+/// The usual [`Plan::ttl`]. Such a lock expires within a roll call.
 pub(super) const TTL: Millis = 2_000;
+/// A [`Plan::ttl`] under which a lock outlasts a roll call, as does the time between two extensions.
+pub(super) const LONG_TTL: Millis = 9_000;
+/// How long masters without markers wait for an objection.
+pub(super) const ROLL_CALL: Millis = 2_000;
+/// The age up to which a hold is short, and causes no objection.
+pub(super) const SHORT_HOLD: Millis = 1_000;
 /// The maximum TTL to which [`Procedure::ChangeMaxTtl`] changes.
 pub(super) const NEXT_MAX_TTL: Millis = 3_000;
 /// The first maximum TTL in a plan with [`Procedure::EndQuarantine`]: 96 hours.
@@ -20,7 +27,7 @@ pub(super) const MISTAKEN_MAX_TTL: Millis = 96 * 3_600_000;
 /// The maximum hold time and the minimum validity of [`Usage::Bounded`].
 pub(super) const MAX_HOLD: Millis = 1_000;
 pub(super) const MIN_VALIDITY: Millis = 1_500;
-/// The per-master timeout that follows from the TTL.
+/// The per-master timeout, which follows from the usual TTL.
 pub(super) const TIMEOUT: Millis = TTL / 10;
 /// When a master falls sick. The clients have connected by then.
 pub(super) const SICK_FROM: Millis = 300;
@@ -37,6 +44,13 @@ pub(super) struct Plan {
     pub(super) group: Option<Replicated>,
     /// Whether the masters' ACL allows the shared counters that bounded fencing storage uses.
     pub(super) floors: bool,
+    /// Whether the independent masters' ACL allows `INFO`.
+    pub(super) info: bool,
+    /// Whether `masters start` has declared them new. Otherwise the history begins with a roll call.
+    pub(super) declared_new: bool,
+    /// The TTL of every lock, and the deployment's first maximum TTL. Procedures, groups and jumps of
+    /// a clock need [`TTL`].
+    pub(super) ttl: Millis,
     pub(super) restarts: Restarts,
     /// Whether fencing tokens may jump to the clock.
     pub(super) fence_jump: bool,
@@ -174,6 +188,8 @@ pub(super) enum Kind {
     Reject(usize, &'static str),
     /// The master loses its keys, but no connection.
     Flush(usize),
+    /// The independent master loses only its restart marker.
+    Evict(usize),
     /// The master's clock runs faster by this many parts per million.
     Drift(usize, i64),
     /// The master's clock jumps by this many milliseconds.
@@ -292,8 +308,18 @@ impl Plan {
     pub(super) fn first_max_ttl(&self) -> Millis {
         match self.procedure {
             Some(Procedure::EndQuarantine(_)) => MISTAKEN_MAX_TTL,
-            _ => TTL,
+            _ => self.ttl,
         }
+    }
+
+    /// A bound for the length of a quarantine.
+    pub(super) fn quarantine(&self) -> Millis {
+        self.ttl + (NEXT_MAX_TTL - TTL)
+    }
+
+    /// When undisturbed clients have connected, and their masters vote.
+    pub(super) fn warm_up(&self) -> Millis {
+        RECOVERY + if self.declared_new { 0 } else { ROLL_CALL }
     }
 
     /// The operator's index as a client.

@@ -5,12 +5,15 @@ use super::faults::{Faults, Rejecting};
 use super::group::{Group, TAG};
 use super::history::{History, Outage};
 use super::network::{KEEPALIVE_TIMEOUT, Network, Path, Segment};
-use super::plan::{Data, Fault, Kind, Millis, Plan, Procedure, Step, Threads, Trigger};
+use super::plan::{
+    Data, Fault, Kind, Millis, Plan, Procedure, Step, TIMEOUT, TTL, Threads, Trigger,
+};
 use super::time::{now, sleep, sleep_until, span, together, unless};
+use super::without_info::{WithoutInfo, is_loaded};
 use super::{operator, workload};
 use crate::config::Topology;
 use crate::lock::{Builder, Redlock, Restarts};
-use crate::master::{MasterAddress, Memory, Snapshot};
+use crate::master::{MasterAddress, Memory, SCRIPT_KEY, Snapshot};
 use crate::quorum::{MARKER_KEY, Marker, MarkerState};
 use crate::sys::lock;
 use crate::sys::simulated::{Simulated, Thread};
@@ -91,6 +94,7 @@ pub(super) fn run_beside(
     let (faults, added) = Faults::new(plan);
     let world = World::new(plan, faults, &runtime);
     world.history.borrow_mut().silences = Arc::clone(&world.network.silences);
+    world.history.borrow_mut().markers = Arc::clone(&world.network.markers);
     let all = unless(others(&world), world.run(added));
     // On a local runtime, an engine's tasks would bypass its own set, and neither pause nor end with it.
     runtime.block_on(async { LocalSet::new().run_until(all).await });
@@ -109,17 +113,33 @@ pub(super) fn run_beside(
     }
 }
 
+/// Writes the blank marker by which `masters start` declares a plain server new.
+pub(super) fn declare_new(server: &Memory) {
+    server
+        .call(&["SET", MARKER_KEY, ""].map(Vec::from))
+        .unwrap();
+}
+
 impl<'a> World<'a> {
     fn new(plan: &'a Plan, faults: Arc<Faults>, runtime: &runtime::Runtime) -> Self {
         let _clock = runtime.enter();
         let servers = Vec::from_iter((0..plan.servers()).map(|index| {
             let shared = Arc::clone(&faults);
             let server = Memory::new(index, move || shared.clock_of(index));
-            server.put_behind(Arc::new(Rejecting(Arc::clone(&faults), index)));
+            let rejecting = Rejecting(Arc::clone(&faults), index);
+            match plan.info {
+                true => server.put_behind(Arc::new(rejecting)),
+                false => WithoutInfo::install(&server, rejecting),
+            }
             server
         }));
         if !plan.floors {
             servers.iter().for_each(|server| server.forbid_floors());
+        }
+        if plan.declared_new {
+            for server in &servers[usize::from(plan.group.is_some())..plan.masters] {
+                declare_new(server);
+            }
         }
         Self {
             plan,
@@ -225,12 +245,15 @@ impl<'a> World<'a> {
                 .map(|all| all - settings.unstated_replicas);
             address
         };
-        let builder = Redlock::builder()
+        let mut builder = Redlock::builder()
             .masters(settings.list.iter().map(address))
             .prefix(self.tag())
             .restarts(self.plan.restarts)
             .fence_jump(self.plan.fence_jump)
             .max_ttl(span(settings.max_ttl));
+        if self.plan.ttl != TTL {
+            builder = builder.attempt_timeout(span(TIMEOUT));
+        }
         match settings.next_max_ttl {
             Some(next) => builder.next_max_ttl(span(next)),
             None => builder,
@@ -275,9 +298,12 @@ impl<'a> World<'a> {
         );
         let reply = server.call(&[b"GET".into(), format!("{MARKER_KEY}{tag}").into()]);
         let text: Option<Vec<u8>> = redis::from_redis_value(reply.unwrap()).unwrap();
-        Marker::parse(&text?).ok().filter(|marker| {
-            marker.state == MarkerState::Member && marker.run_id == server.run_id()
-        })
+        let marker = Marker::parse(&text?).ok()?;
+        let is_own = match server.string(SCRIPT_KEY.as_bytes()) {
+            Some((hash, _)) => is_loaded(server, &hash),
+            None => marker.run_id == server.run_id(),
+        };
+        (marker.state == MarkerState::Member && is_own).then_some(marker)
     }
 
     async fn inject(&self, fault: Fault, cause: Option<Step>) {
@@ -331,16 +357,8 @@ impl<'a> World<'a> {
                 sleep_until(*until).await;
                 self.servers[master].recover();
             }
-            Kind::Flush(master) if self.may_lose_data(master) => {
-                let outage = Outage {
-                    is_quarantined: true,
-                    loses_keys: true,
-                    ..outage(master, from)
-                };
-                if self.begin_outage(outage) {
-                    self.servers[master].call(&[b"FLUSHALL".into()]).unwrap();
-                }
-            }
+            Kind::Flush(server) => self.erase(server, true),
+            Kind::Evict(master) => self.erase(master, false),
             Kind::ForceRelease => operator::force_release(self).await,
             Kind::Death(client) => self.hosts[client].death.notify_waiters(),
             Kind::Pause(client, threads) => self.hosts[client].pause(threads, until - from),
@@ -361,19 +379,40 @@ impl<'a> World<'a> {
         self.group.as_ref().expect("a plan with a group")
     }
 
-    /// Whether losing the data of `master` stays within the documented assumptions: three masters
-    /// without a marker can look like a new deployment, and a change of the list needs all data.
-    fn may_lose_data(&self, master: usize) -> bool {
-        let unmarked = |other: &usize| *other != master && self.marker(*other).is_none();
-        let changes_list = matches!(self.plan.procedure, Some(Procedure::ChangeList(_)))
-            && !self.history.borrow().procedure_done;
-        !changes_list
-            && self
-                .masters()
-                .map(|(other, _)| other)
-                .filter(unmarked)
-                .count()
-                <= 1
+    /// Whether a loss of data stays within the documented assumptions: a change of the list needs
+    /// all data.
+    fn may_lose_data(&self) -> bool {
+        !matches!(self.plan.procedure, Some(Procedure::ChangeList(_)))
+            || self.history.borrow().procedure_done
+    }
+
+    /// Deletes the marker of a running server, and with `all_keys` its other keys. Of a group's
+    /// servers, only the primary accepts that.
+    fn erase(&self, server: usize, all_keys: bool) {
+        let master = self.faults.master_of(server);
+        let outage = Outage {
+            master: server,
+            from: now(),
+            until: now(),
+            is_down: false,
+            is_quarantined: true,
+            loses_keys: all_keys,
+        };
+        if self.server_index(master) != server
+            || !self.may_lose_data()
+            || !self.begin_outage(outage)
+        {
+            return;
+        }
+
+        let command = match all_keys {
+            true => vec![b"FLUSHALL".into()],
+            false => vec![b"DEL".into(), MARKER_KEY.into()],
+        };
+        self.servers[server].call(&command).unwrap();
+        if server != master {
+            self.group().handle_flush(self);
+        }
     }
 
     /// Restarts a master, unless it is in an outage or would lose data that it must keep.
@@ -387,7 +426,7 @@ impl<'a> World<'a> {
             is_quarantined: true,
             loses_keys: data != Data::Kept,
         };
-        if outage.loses_keys && !self.may_lose_data(master) || !self.begin_outage(outage) {
+        if outage.loses_keys && !self.may_lose_data() || !self.begin_outage(outage) {
             return;
         }
         let snapshot = match data {

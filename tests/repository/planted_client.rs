@@ -73,9 +73,19 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A repair never succeeds.
     (
         "Procedure",
-        "self.check_watched(master)",
+        "self.repair_periods(master).await",
         "Err::<(), _>(Fault::new(FaultKind::Timeout))",
     ),
+    // A holder does not object to a roll call.
+    (
+        "Holders",
+        "lock.claim.granted.get().contains(master)",
+        "false",
+    ),
+    // Every flush starts a quarantine.
+    ("Lockout", "!is_same_process", "true"),
+    // A request fails during a roll call.
+    ("Lockout", "state.machine.awaits_roll_call(now)", "false"),
     // A group's grant counts without a confirmation.
     ("Holders", "&unconfirmed", UNCONFIRMED_GRANT),
     // A group's extension counts without a confirmation.

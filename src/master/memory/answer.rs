@@ -3,7 +3,7 @@
 //! It supports those that the library sends, and a few for tests to inspect or corrupt keys.
 
 use super::super::Script;
-use super::super::{CAUSE_KEY, channel};
+use super::super::{CAUSE_KEY, SCRIPT_KEY, channel};
 use super::process::{Process, server_time};
 use super::scripts::{Call, run, run_batch};
 use super::store::{Answer, ErrorReply, Store, number_of};
@@ -129,7 +129,9 @@ fn eval(
     };
 
     // The simulation's stand-in for an ACL that forbids the optional keys, such as the floors.
-    let is_required = word(words, 3).starts_with(CAUSE_KEY.as_bytes());
+    let is_required = [CAUSE_KEY, SCRIPT_KEY]
+        .iter()
+        .any(|key| word(words, 3).starts_with(key.as_bytes()));
     if script == Script::MaySet && !process.allows_floors && !is_required {
         return Ok(Value::Int(0));
     }

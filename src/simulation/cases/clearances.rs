@@ -7,7 +7,7 @@ use super::regressions::{client, cut, plan};
 use crate::engine::Clearance;
 use crate::lock::{Builder, Redlock, Restarts};
 use crate::master::Memory;
-use crate::quorum::MARKER_KEY;
+use crate::quorum::{MARKER_KEY, Marker, ServerTime};
 use crate::simulation::draw::Dice;
 use crate::simulation::plan::{Data, Fault, Job, Kind, Link, Millis, Plan, TTL};
 use crate::simulation::time::{now, sleep, span, together, up_to};
@@ -103,7 +103,8 @@ async fn run_client(world: &World<'_>, index: usize, seen: &RefCell<BTreeSet<(us
                 .unwrap()
         });
         // Only a client with a history can tell an emptied server from a new one.
-        let looks_new = marker.split(' ').nth(2) == Some("0");
+        let looks_new = Marker::parse(marker.as_bytes())
+            .is_ok_and(|it| it.since == ServerTime::ZERO || it.is_open_to_objection());
         if sighting(world) != Some((run_id, marker)) {
             continue;
         }

@@ -58,9 +58,8 @@ fn forget_ends_the_refusal_of_a_job_for_one_loss() {
         });
         let starts = Vec::from_iter(history.runs.iter().map(|run| run.1.start / 100));
         assert_eq!(starts, [75]);
-        // One of three always keeps its data here, and with it the record.
         let mut later = history.calls.iter().filter(|call| call.from > 9_000);
-        assert_eq!(later.any(|call| call.error.is_some()), masters == 1);
+        assert!(later.any(|call| call.error.is_some()));
     }
 }
 

@@ -5,7 +5,7 @@ use crate::simulation::checks::HEALTHY_GAP;
 use crate::simulation::history::History;
 use crate::simulation::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job, Job::*, Kind::*, Link, Millis, Plan,
-    Procedure::*, Threads, Usage::*,
+    Procedure::*, TTL, Threads, Usage::*,
 };
 use crate::simulation::world;
 
@@ -44,6 +44,9 @@ pub(super) fn plan(clients: Vec<Client>, faults: Vec<Fault>) -> Plan {
         masters: 3,
         group: None,
         floors: false,
+        info: true,
+        declared_new: true,
+        ttl: TTL,
         restarts: Guarded,
         fence_jump: true,
         period: 2_000,

@@ -2,7 +2,7 @@
 
 use super::super::health::Health;
 use super::super::history::{Call, History};
-use super::super::plan::{Job, Millis, TTL};
+use super::super::plan::{Job, Millis};
 use super::super::time::now;
 use super::super::world::World;
 use super::Check;
@@ -58,7 +58,7 @@ pub(in crate::simulation) fn judge_close(
     pending: PendingCleanup,
 ) {
     let history = &mut *world.history.borrow_mut();
-    let health = Health::recently(world.plan, history, 2 * TTL);
+    let health = Health::recently(world.plan, history, 2 * world.plan.ttl);
     let is_healthy = |master: &usize| health.is_link_healthy(client, *master);
     let left = strays(world, history).into_iter().find(|stray| {
         is_healthy(&stray.master) && world.network.sender_of(&stray.token) == Some(client)

@@ -2,11 +2,12 @@
 
 use super::super::health::{Health, RECOVERY};
 use super::super::history::{History, Request};
-use super::super::plan::{FOREVER, Millis, Procedure, TTL};
+use super::super::plan::{FOREVER, Millis, Procedure, TIMEOUT};
 use super::super::time::now;
 use super::super::world::World;
 use super::Check;
 use super::holds::may_overlap;
+use super::roll_calls::{latest_unopposed, time_in_roll_calls};
 use crate::lock::Held;
 use crate::master::counter_of;
 use crate::quorum::quorum_of;
@@ -43,10 +44,14 @@ pub(super) fn check_fences(
     // The jump assumes that the clocks agree.
     if held.fence_may_repeat()
         || history.accepts_loss
-        || has_jumped && world.faults.clocks_disagree()
+        || has_jumped
+            && world.faults.clocks_disagree()
+            && may_have_lost_a_quorum(world, history, request)
     {
         return;
     }
+    // If tokens may not jump, they start at 1 after each roll call, which may be that of new masters.
+    let restarted = latest_unopposed(history).filter(|_| !world.plan.fence_jump);
     let before = if may_overlap(history, asked) {
         asked
     } else {
@@ -57,6 +62,7 @@ pub(super) fn check_fences(
             fence.number(),
             history.fences.entry(name.to_vec()).or_default(),
         );
+        granted.retain(|_, at| Some(*at) > restarted.map(|roll_call| roll_call.from + TIMEOUT));
         let earlier = granted
             .range(fence..)
             .find(|(other, at)| **other == fence || **at < before);
@@ -76,13 +82,10 @@ fn check_loss(
     held: &Held,
     has_jumped: bool,
 ) {
-    let health = Health::recently(world.plan, history, 0);
-    let suspects = world
-        .masters()
-        .filter(|(master, _)| health.suspect_since(*master).is_some());
     // The operator admits a group that clients have met, and so may have used.
-    let is_lost = suspects.count() >= quorum_of(world.plan.masters.min(request.list.len()))
-        || has_jumped && matches!(world.plan.procedure, Some(Procedure::Admit));
+    let may_be_used = !world.plan.declared_new || world.plan.procedure == Some(Procedure::Admit);
+    let is_lost = may_have_lost_a_quorum(world, history, request)
+        || may_be_used && (has_jumped || world.faults.clocks_disagree());
     let flaw = if !is_lost {
         "without the loss of a quorum"
     } else if has_jumped && !world.plan.fence_jump {
@@ -102,6 +105,14 @@ fn check_loss(
     );
 }
 
+fn may_have_lost_a_quorum(world: &World<'_>, history: &History, request: &Request) -> bool {
+    let health = Health::recently(world.plan, history, 0);
+    let suspects = world
+        .masters()
+        .filter(|(master, _)| health.suspect_since(*master).is_some());
+    suspects.count() >= quorum_of(world.plan.masters.min(request.list.len()))
+}
+
 /// A quorum has a token when it is granted. Floors are not read, so their plans are left out.
 fn check_copies(world: &World<'_>, history: &mut History, request: &Request, held: &Held) {
     if world.plan.floors || !request.job.is_fenced() {
@@ -109,7 +120,7 @@ fn check_copies(world: &World<'_>, history: &mut History, request: &Request, hel
     }
     let copies = copies(world, request, held);
     if copies < quorum_of(request.list.len())
-        && !Health::recently(world.plan, history, TTL).has_lost_keys()
+        && !Health::recently(world.plan, history, world.plan.ttl).has_lost_keys()
     {
         history.fail(
             Check::Fences,
@@ -129,9 +140,15 @@ pub(super) fn inspect(world: &World<'_>) {
         .spreading
         .partition_point(|(at, ..)| at + SPREAD_LIMIT <= now());
     for (at, request, held) in Vec::from_iter(history.spreading.drain(..due)) {
-        let health = Health::during(world.plan, history, at.saturating_sub(TTL), now());
-        // A master that is still connecting is not waited for.
+        let health = Health::during(
+            world.plan,
+            history,
+            at.saturating_sub(world.plan.ttl),
+            now(),
+        );
+        // A master that is still connecting, or ending its roll call, is not waited for.
         if at > request.built + RECOVERY
+            && time_in_roll_calls(history, at - 1, at) == 0
             && health.are_all_healthy(&request)
             && health.is_unsuspected(&request)
             && copies(world, &request, &held) < request.list.len()

@@ -3,12 +3,13 @@
 use super::super::health::Health;
 use super::super::history::{History, Hold, Open, Outage, Request};
 use super::super::plan::{
-    FOREVER, Job, Kind, MAX_HOLD, MIN_VALIDITY, Millis, Procedure, TIMEOUT, TTL, Usage,
+    FOREVER, Job, Kind, MAX_HOLD, MIN_VALIDITY, Millis, Plan, Procedure, TIMEOUT, TTL, Usage,
 };
 use super::super::time::{now, sleep, span};
 use super::super::world::World;
 use super::Check;
 use super::fences::check_fences;
+use super::roll_calls::{UNHEARD, could_not_object};
 use super::turns::had_only_minority_faults;
 use crate::lock::Held;
 use crate::quorum::{Readers, quorum_of};
@@ -17,8 +18,6 @@ use std::time::Duration;
 
 /// How soon after a pause a holder hears of its loss (rule R15).
 const RESUME_LIMIT: Millis = 250;
-/// A healthy master gets a holder's missing key within this time, which is several extensions.
-const RECREATE_LIMIT: Millis = 2 * TTL;
 
 /// Records a grant, and returns its index. `asked` is when its call began; `None` for an adoption.
 pub(in crate::simulation) fn begin_hold(
@@ -39,12 +38,14 @@ pub(in crate::simulation) fn begin_hold(
             format!("{request:?} got {held:?}, which is too late"),
         );
     }
-    let began = valid_until(held).unwrap_or(0).saturating_sub(TTL);
+    let began = valid_until(held)
+        .unwrap_or(0)
+        .saturating_sub(world.plan.ttl);
     let backs = |master: &usize| {
         has_keys(world, *master, held, Duration::ZERO) || world.faults.has_jumped(*master, began)
     };
     let backers = request.list.iter().copied().filter(backs).collect();
-    check_limit(history, request, held, &backers);
+    check_limit(world.plan, history, request, held, &backers);
     check_backing(world, history, request, held);
     if let Some(asked) = asked {
         check_fences(world, history, request, held, asked);
@@ -91,7 +92,7 @@ pub(in crate::simulation) fn end_hold(world: &World<'_>, index: usize) {
     let hold = &history.holds[index];
     let (request, health) = (
         &hold.request,
-        Health::recently(world.plan, history, 2 * TTL),
+        Health::recently(world.plan, history, 2 * world.plan.ttl),
     );
     let Some(loss) = held
         .loss()
@@ -158,7 +159,7 @@ pub(super) fn inspect(world: &World<'_>) {
         let request = history.holds[index].request.clone();
         check_backing(world, history, &request, &held);
         check_recreation(world, history, index);
-        if is_bounded(world, &request) && now() > from + MAX_HOLD + TTL {
+        if is_bounded(world, &request) && now() > from + MAX_HOLD + world.plan.ttl {
             history.fail(
                 Check::Deadline,
                 format!("{request:?} has held since {from}"),
@@ -199,7 +200,7 @@ fn robbed_masters(history: &History, since: Millis) -> impl Iterator<Item = usiz
 /// has just lost writes, or two holders [may overlap](may_overlap).
 pub(in crate::simulation) fn may_show_an_old_leader(world: &World<'_>) -> bool {
     let history = world.history.borrow();
-    let has_lost_writes = Health::recently(world.plan, &history, TTL).has_lost_keys();
+    let has_lost_writes = Health::recently(world.plan, &history, world.plan.ttl).has_lost_keys();
     world.plan.masters == 1 && has_lost_writes || may_overlap(&history, now())
 }
 
@@ -210,21 +211,26 @@ fn is_bounded(world: &World<'_>, request: &Request) -> bool {
 }
 
 /// Checks the number of valid holders. Doing so at each grant suffices, since only a grant adds one.
-fn check_limit(history: &mut History, request: &Request, held: &Held, backers: &BTreeSet<usize>) {
+fn check_limit(
+    plan: &Plan,
+    history: &mut History,
+    request: &Request,
+    held: &Held,
+    backers: &BTreeSet<usize>,
+) {
     let rivals = Vec::from_iter(history.open.iter().filter(|(index, other)| {
         request.competes_with(&history.holds[**index].request) && other.held.is_held()
     }));
-    let same_slot =
-        |(_, other): &(_, &Open)| held.slot().is_some() && other.held.slot() == held.slot();
-    // Two holders of one slot were judged when the second got it.
-    let places = BTreeSet::from_iter(
-        rivals
-            .iter()
-            .map(|(index, other)| other.held.slot().ok_or(index)),
-    );
-    if places.len() < request.limit() && !rivals.iter().any(same_slot) {
+    if leave_room(&rivals, request, held) {
         return;
     }
+
+    let mut heard = rivals.clone();
+    heard.retain(|(index, _)| !could_not_object(plan, history, &history.holds[**index]));
+    if leave_room(&heard, request, held) {
+        return history.count(UNHEARD);
+    }
+
     // One master must have backed both. After a restart or failover, its jump ends the quarantine.
     let has_restarted = |master| {
         let mut outages = history.outages.iter();
@@ -260,11 +266,23 @@ fn check_limit(history: &mut History, request: &Request, held: &Held, backers: &
     );
 }
 
+fn leave_room(rivals: &[(&usize, &Open)], request: &Request, held: &Held) -> bool {
+    let same_slot =
+        |(_, other): &(_, &Open)| held.slot().is_some() && other.held.slot() == held.slot();
+    // Two holders of one slot were judged when the second got it.
+    let places = rivals
+        .iter()
+        .map(|(index, other)| other.held.slot().ok_or(index));
+    BTreeSet::from_iter(places).len() < request.limit() && !rivals.iter().any(same_slot)
+}
+
 /// Each master of a quorum must keep the keys until the validity ends. One that has lost them still
 /// counts for a validity that began before: no client can prevent that, and the quarantine or a
 /// broken [assumption](may_overlap) answers for it. A group loses keys until its failover is over.
 fn check_backing(world: &World<'_>, history: &mut History, request: &Request, held: &Held) {
-    let began = valid_until(held).unwrap_or(0).saturating_sub(TTL);
+    let began = valid_until(held)
+        .unwrap_or(0)
+        .saturating_sub(world.plan.ttl);
     let has_lost = |server: usize| {
         let last = |outage: &Outage| {
             if outage.is_down {
@@ -321,6 +339,8 @@ fn check_backing(world: &World<'_>, history: &mut History, request: &Request, he
 ///
 /// The time does not count while a rival's attempt has the key there, which nobody may overwrite.
 fn check_recreation(world: &World<'_>, history: &mut History, index: usize) {
+    // That is the time of several extensions.
+    let limit = 2 * world.plan.ttl;
     let request = history.holds[index].request.clone();
     for (place, master) in request.list.iter().enumerate() {
         let Open {
@@ -335,10 +355,10 @@ fn check_recreation(world: &World<'_>, history: &mut History, index: usize) {
             seen[place] += super::INSPECT_EVERY;
             *contested = Some(now());
         }
-        if seen[place] + RECREATE_LIMIT > now() {
+        if seen[place] + limit > now() {
             continue;
         }
-        let health = Health::recently(world.plan, history, RECREATE_LIMIT);
+        let health = Health::recently(world.plan, history, limit);
         if health.are_all_healthy(&request)
             && (0..world.plan.clients.len()).all(|client| health.is_link_healthy(client, *master))
         {

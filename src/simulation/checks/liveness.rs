@@ -7,6 +7,7 @@ use super::super::plan::{
 };
 use super::super::time::span;
 use super::super::world::World;
+use super::roll_calls::{outlasts_roll_calls, roll_call_allowance};
 use super::{Check, Violation};
 use crate::quorum::MAX_READERS;
 
@@ -77,7 +78,7 @@ pub(in crate::simulation) fn judge_waiters_after_close(
     list: &[usize],
 ) {
     let history = &mut *world.history.borrow_mut();
-    let health = Health::recently(world.plan, history, TTL);
+    let health = Health::recently(world.plan, history, world.plan.ttl);
     let waits = |call: &&Call| call.request.client == client && call.until == FOREVER;
     if let Some(call) = history.calls.iter().find(waits)
         && list
@@ -101,11 +102,13 @@ fn overdue(plan: &Plan, history: &History, call: &Call) -> Option<Violation> {
         Kind::Pause(client, _)
             if *client == call.request.client && *from <= call.until && *until >= call.from =>
         {
-            until - from + TTL
+            until - from + plan.ttl
         }
         _ => 0,
     };
-    let limit = limit.saturating_add(history.faults.iter().map(pause).sum());
+    let limit = limit
+        .saturating_add(history.faults.iter().map(pause).sum())
+        .saturating_add(roll_call_allowance(plan, history, call));
     (call.until - call.from > limit).then(|| Violation {
         check: Check::Deadline,
         at: call.until,
@@ -118,14 +121,12 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
     if demand.until - demand.from < CALM_LIMIT {
         return None;
     }
+    // The keys of a dead holder stay for longer under a longer TTL.
+    let limit = PROGRESS_LIMIT + (plan.ttl - TTL);
     let is_starved = |from: Millis, until: Millis| {
         let is_calm = || {
-            let health = Health::during(
-                plan,
-                history,
-                from.saturating_sub(PROGRESS_LIMIT),
-                from + CALM_LIMIT,
-            );
+            let health =
+                Health::during(plan, history, from.saturating_sub(limit), from + CALM_LIMIT);
             let is_well = |client| {
                 demand
                     .request
@@ -136,9 +137,10 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
             plan.procedure.is_none()
                 && (0..plan.clients.len()).all(is_well)
                 && health.has_healthy_quorum(&demand.request)
+                && from >= plan.warm_up() - RECOVERY
         };
-        let health = Health::during(plan, history, from, from + PROGRESS_LIMIT);
-        until - from > PROGRESS_LIMIT && health.has_healthy_quorum(&demand.request) || is_calm()
+        let health = Health::during(plan, history, from, from + limit);
+        until - from > limit && health.has_healthy_quorum(&demand.request) || is_calm()
     };
     // A reader also yields to a writer that waits for other readers.
     let is_reader = |request: &Request| request.job == Job::Reader;
@@ -163,6 +165,7 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
         .find(|(from, until)| {
             let mut starts = (*from..until.saturating_sub(CALM_LIMIT)).step_by(250);
             starts.any(|from| is_starved(from, *until))
+                || outlasts_roll_calls(plan, history, *from, *until)
         })?;
     Some(Violation {
         check: Check::Progress,
@@ -173,7 +176,7 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
 
 /// Finds a request that was made long after `demand`, and granted before it.
 fn overtaking(plan: &Plan, history: &History, demand: &Demand) -> Option<Violation> {
-    let late = demand.from.max(RECOVERY) + OVERTAKING_LIMIT;
+    let late = demand.from.max(plan.warm_up()) + OVERTAKING_LIMIT;
     if demand.until <= late || !is_steady_queue(plan) {
         return None;
     }
@@ -211,7 +214,7 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
         // A group adds round trips to its replicas.
         _ if plan.group.is_some() => return None,
         [Fault(Kind::Delay(Link(None, master), delay), ..)] if is_steady_queue(plan) => {
-            (3 + master.map_or(2 * delay, |_| 0), RECOVERY)
+            (3 + master.map_or(2 * delay, |_| 0), plan.warm_up())
         }
         _ if plan.has_one_sick_master() && is_busy_queue(plan) => (3, SICKNESS_NOTICED),
         _ => return None,

@@ -8,6 +8,10 @@
 //! Their fencing tokens must still differ and follow the order of the calls, and an at-most-once job
 //! still runs once. Tokens that have jumped need not grow once clocks differ by the maximum TTL.
 //!
+//! Emptied masters give a second holder only beside one that was frozen or cut off during their roll
+//! call, and only if no other client objected. Tokens still grow unless jumps are turned off, and an
+//! at-most-once job still runs once.
+//!
 //! A quorum is *healthy* if its masters answer in time and are out of quarantine. Two cases need more:
 //! - For a fenced lock, they must have intact counters, unless all masters are up.
 //! - While the maximum TTL is being changed, or clients disagree on it, one of them must not have
@@ -18,6 +22,7 @@ mod fences;
 mod holds;
 mod liveness;
 mod reports;
+mod roll_calls;
 mod situations;
 mod status;
 mod turns;
@@ -67,10 +72,11 @@ pub(super) enum Check {
     /// A holder keeps its lock while it reaches a quorum that has it, and spreads it to the others.
     /// So it survives faults that strike one minority after another.
     Lease,
-    /// No call outlasts its wait, and no hold its maximum time.
+    /// No call outlasts its wait by more than the time of roll calls, and no hold its maximum time.
     Deadline,
     /// A correctly configured client is not refused, a changed maximum TTL stays, and no primary is
-    /// quarantined while its recorded links work.
+    /// quarantined while its recorded links work. A flush that hits no long hold starts no
+    /// quarantine, and fails no request.
     Lockout,
     /// A procedure completes once the faults have ended.
     Procedure,
@@ -98,6 +104,7 @@ pub(super) async fn watch_masters(world: &World<'_>) {
 /// The checks that need the whole history.
 pub(super) fn after(plan: &Plan, history: &History) -> Vec<Violation> {
     let mut violations = liveness::after(plan, history);
+    violations.extend(roll_calls::after(plan, history));
     violations.extend(
         history
             .calls

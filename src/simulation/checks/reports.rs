@@ -3,10 +3,11 @@
 use super::super::group::TAG;
 use super::super::health::{Health, RECOVERY};
 use super::super::history::{Call, History, Hold, Request};
-use super::super::plan::{Fault, Job, Kind, Millis, Plan, TIMEOUT, TTL};
+use super::super::plan::{Fault, Job, Kind, Millis, Plan, TIMEOUT};
 use super::super::time::now;
 use super::super::world::World;
 use super::holds::{has_keys, valid_until};
+use super::roll_calls::time_in_roll_calls;
 use super::{Check, Violation};
 use crate::answer::MasterAnswer;
 use crate::error::{Error, ErrorKind};
@@ -102,9 +103,8 @@ fn misreported_outage(
     call: &Call,
     error: &Error,
 ) -> Option<&'static str> {
-    let health = health_of(plan, history, call, error);
     let mut answers = error.masters().iter();
-    if answers.any(|answer| is_wrongly_blamed(health, call, answer)) {
+    if answers.any(|answer| is_wrongly_blamed(plan, history, call, error, answer)) {
         return Some("blames a healthy master");
     }
 
@@ -124,7 +124,12 @@ fn concealed_outage(
     let request = &call.request;
 
     // After a TTL without a reply, no earlier answer says anything about the lock.
-    let lately = Health::during(plan, history, call.from.saturating_sub(TTL), call.until);
+    let lately = Health::during(
+        plan,
+        history,
+        call.from.saturating_sub(plan.ttl),
+        call.until,
+    );
     let answering = request
         .list
         .iter()
@@ -158,12 +163,20 @@ fn is_invented_outage(plan: &Plan, history: &History, call: &Call, error: &Error
 
     let request = &call.request;
     let health = health_of(plan, history, call, error);
-    let had_grounds = !health.is_unsuspected(request) || met_silence(health, request);
+    let had_grounds = !health.is_unsuspected(request)
+        || met_silence(health, request)
+        || !plan.declared_new && lacks_witnesses(error);
     if had_grounds {
         return false;
     }
 
     health.are_all_healthy(request) || should_survive_reset(plan, history, call, error)
+}
+
+/// Whether `error` refuses an at-most-once job because masters may have lost its record.
+pub(super) fn lacks_witnesses(error: &Error) -> bool {
+    let mut answers = error.masters().iter();
+    answers.any(|answer| answer.answer().fault_kind() == Some(FaultKind::RecordLost))
 }
 
 /// Whether all that disturbed `call` was one reset, after which its attempt is repeated even in a single try.
@@ -270,7 +283,14 @@ fn was_queued(history: &History, call: &Call) -> bool {
     })
 }
 
-fn is_wrongly_blamed(health: Health<'_>, call: &Call, answer: &MasterAnswer) -> bool {
+fn is_wrongly_blamed(
+    plan: &Plan,
+    history: &History,
+    call: &Call,
+    error: &Error,
+    answer: &MasterAnswer,
+) -> bool {
+    let health = health_of(plan, history, call, error);
     let (request, asked) = (&call.request, call.from);
     let master = request.list[answer.index()];
     let is_explained = match answer.answer().fault_kind() {
@@ -281,6 +301,14 @@ fn is_wrongly_blamed(health: Health<'_>, call: &Call, answer: &MasterAnswer) -> 
         {
             true
         }
+        // Its roll call can end a moment after that of a quorum.
+        Some(FaultKind::NotAdmitted)
+            if !error.is_unreachable() && time_in_roll_calls(history, asked, call.until) > 0 =>
+        {
+            true
+        }
+        // Nothing shows that the master was not emptied just before the history.
+        Some(FaultKind::RecordLost) if !plan.declared_new => true,
         // These can appear long after their cause, since a quarantine may start at the first contact.
         Some(
             FaultKind::Quarantined
@@ -335,7 +363,7 @@ impl Releasing {
         released: &Result<Released, Error>,
     ) {
         let history = &mut *world.history.borrow_mut();
-        let health = Health::recently(world.plan, history, 2 * TTL);
+        let health = Health::recently(world.plan, history, 2 * world.plan.ttl);
         let is_forced = history
             .faults
             .iter()
@@ -396,7 +424,7 @@ pub(in crate::simulation) fn judge_status(
         matches!(&verdict, Ok(Verdict::Held { token, .. }) if token == held.token().as_bytes());
     if !is_shown
         && held.is_held()
-        && Health::recently(world.plan, history, 2 * TTL).are_all_healthy(request)
+        && Health::recently(world.plan, history, 2 * world.plan.ttl).are_all_healthy(request)
     {
         history.fail(
             Check::Report,
@@ -413,7 +441,8 @@ pub(in crate::simulation) fn judge_extension(
     extended: &Result<Duration, Error>,
 ) {
     let history = &mut *world.history.borrow_mut();
-    let is_healthy = Health::recently(world.plan, history, 2 * TTL).are_all_healthy(request);
+    let is_healthy =
+        Health::recently(world.plan, history, 2 * world.plan.ttl).are_all_healthy(request);
     if is_healthy && !extended.as_ref().is_ok_and(|left| *left >= wanted) {
         history.fail(
             Check::Lease,
@@ -430,9 +459,15 @@ pub(in crate::simulation) fn judge_record(
     run: &PeriodRun<()>,
 ) {
     let history = &mut *world.history.borrow_mut();
-    let health = Health::during(world.plan, history, asked.saturating_sub(TTL), now());
+    let health = Health::during(
+        world.plan,
+        history,
+        asked.saturating_sub(world.plan.ttl),
+        now(),
+    );
+    let has_witnesses = world.plan.declared_new && health.is_unsuspected(request);
     if health.are_all_healthy(request)
-        && (run.record_error.is_some() || run.may_repeat && health.is_unsuspected(request))
+        && (run.record_error.is_some() || run.may_repeat && has_witnesses)
     {
         history.fail(Check::Report, format!("{request:?} ended with {run:?}"));
     }

@@ -3,7 +3,7 @@
 use super::super::draw::{JOBS, STEPS, TOPOLOGIES, USAGES};
 use super::super::history::History;
 use super::super::network::Segment;
-use super::super::plan::{Plan, TTL};
+use super::super::plan::Plan;
 use crate::master::script_name;
 use std::fmt::Debug;
 
@@ -20,6 +20,11 @@ const OTHERS: &[&str] = &[
     "a nearly full list of readers",
     "a crowd that holds every permit",
     "a hold longer than the maximum TTL",
+    super::roll_calls::UNHEARD,
+    super::roll_calls::HARMLESS,
+    super::roll_calls::OBJECTION,
+    super::roll_calls::LATE_OBJECTION,
+    "a hold on masters that forbid INFO",
     super::status::HIDDEN,
     super::status::OLD_HOLD,
     "a queued caller whose error names a holder",
@@ -65,7 +70,10 @@ pub(in crate::simulation) fn count_situations(
     traffic: &[Segment],
     history: &mut History,
 ) {
-    let mut found = Vec::new();
+    let mut found = super::roll_calls::situations(plan, history);
+    if !plan.info && !history.holds.is_empty() {
+        found.push("a hold on masters that forbid INFO".to_owned());
+    }
     let is_long = |segment: &&Segment| segment.bytes.len() > 1_000;
     for segment in traffic.iter().filter(is_long) {
         let text = String::from_utf8_lossy(&segment.bytes);
@@ -80,7 +88,8 @@ pub(in crate::simulation) fn count_situations(
             hold_by(plan.clients[hold.request.client].usage),
         ]);
         found.extend(
-            (hold.until - hold.from > TTL).then(|| "a hold longer than the maximum TTL".to_owned()),
+            (hold.until - hold.from > plan.ttl)
+                .then(|| "a hold longer than the maximum TTL".to_owned()),
         );
     }
     let errors = history.calls.iter().filter_map(|call| call.error.as_ref());

@@ -4,7 +4,7 @@
 
 use super::super::health::Health;
 use super::super::history::{History, Request};
-use super::super::plan::{FOREVER, INSPECTOR, Job, Millis, NEXT_MAX_TTL, TIMEOUT, TTL, Usage};
+use super::super::plan::{FOREVER, INSPECTOR, Job, Millis, TIMEOUT, Usage};
 use super::super::time::{now, sleep, span, unless};
 use super::super::world::World;
 use super::{Check, may_overlap};
@@ -76,14 +76,14 @@ async fn inspect(world: &World<'_>, redlock: &Redlock, request: &Request) {
     let health = Health::during(
         world.plan,
         history,
-        began.saturating_sub(NEXT_MAX_TTL),
+        began.saturating_sub(world.plan.quarantine()),
         now(),
     );
     let is_settled = |master: &usize| {
         is_past_quarantine(world, *master, began) && !health.met_silence(request.client, *master)
     };
     if (verdict == Verdict::Unknown || matches!(lookup, Lookup::Unknown(_)))
-        && began > 2 * NEXT_MAX_TTL
+        && began > 2 * world.plan.quarantine()
         && health.are_all_healthy(request)
         && request.list.iter().all(is_settled)
     {
@@ -139,9 +139,10 @@ fn judge_record(world: &World<'_>, history: &mut History, status: &Status, began
     // Only an extension writes the record, and an adopted lock with a fencing token gets none.
     let usage = world.plan.clients[hold.request.client].usage;
     let is_due = !matches!(usage, Usage::Manual | Usage::Bounded | Usage::Adopt)
-        && began > hold.from + 3 * TTL / 2
+        && began > hold.from + 3 * world.plan.ttl / 2
         && status.answered() == status.masters().len()
-        && Health::during(world.plan, history, began - TTL, now()).are_all_healthy(&hold.request);
+        && Health::during(world.plan, history, began - world.plan.ttl, now())
+            .are_all_healthy(&hold.request);
     if status
         .holder()
         .map_or(is_due, |holder| holder.fence().is_some())

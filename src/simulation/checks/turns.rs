@@ -5,15 +5,18 @@
 
 use super::super::health::Health;
 use super::super::history::{History, Outage, Request};
-use super::super::plan::{FOREVER, Fault, Kind, Millis, Plan, TTL, Usage};
+use super::super::plan::{FOREVER, Fault, Kind, Millis, Plan, Usage};
 use super::super::time::now;
 use crate::quorum::quorum_of;
 
 /// The time in which a master that returns gets the key: the longest pause before a reconnect, and
 /// some round trips. It is well below the third of a TTL between two regular extensions.
 pub(in crate::simulation) const HEALTHY_GAP: Millis = 400;
+
 /// The same for a fault whose end the holder cannot see, and which only a regular extension repairs.
-const UNSEEN_GAP: Millis = 2 * TTL;
+fn unseen_gap(plan: &Plan) -> Millis {
+    2 * plan.ttl
+}
 
 /// Whether a quorum was never away at once in the time that can explain a loss now. `contested` is
 /// when a rival's key was last seen on one of the masters.
@@ -24,7 +27,7 @@ pub(super) fn had_only_minority_faults(
     granted: Millis,
     contested: Option<Millis>,
 ) -> bool {
-    let since = now().saturating_sub(2 * TTL);
+    let since = now().saturating_sub(2 * plan.ttl);
 
     // Only the watchdog extends early, and nobody may overwrite a rival's key.
     let is_watched = plan.clients[request.client].usage != Usage::Manual;
@@ -64,7 +67,7 @@ fn absences(
 ) -> Vec<(Millis, Millis)> {
     // A group's extension counts only after its quarantine, and depends on its other nodes.
     if master == 0 && plan.group.is_some() {
-        let health = Health::recently(plan, history, 2 * TTL + UNSEEN_GAP);
+        let health = Health::recently(plan, history, 2 * plan.ttl + unseen_gap(plan));
         return match health.is_link_healthy(request.client, master) {
             true => Vec::new(),
             false => vec![(0, FOREVER)],
@@ -78,10 +81,12 @@ fn absences(
             }
             Kind::Reject(other, _) if other == master => HEALTHY_GAP,
             Kind::Delay(link, _) | Kind::Silence(link) if link.covers(request.client, master) => {
-                UNSEEN_GAP
+                unseen_gap(plan)
             }
-            Kind::Pause(client, _) | Kind::Death(client) if client == request.client => UNSEEN_GAP,
-            Kind::ForceRelease => UNSEEN_GAP,
+            Kind::Pause(client, _) | Kind::Death(client) if client == request.client => {
+                unseen_gap(plan)
+            }
+            Kind::ForceRelease => unseen_gap(plan),
             _ => return None,
         };
         Some((*from, until.saturating_add(gap)))
@@ -91,7 +96,7 @@ fn absences(
     let of_outage = |outage: &Outage| {
         let gap = match outage.is_down {
             true => HEALTHY_GAP,
-            false => UNSEEN_GAP,
+            false => unseen_gap(plan),
         };
         (outage.master == master).then(|| (outage.from, outage.until.saturating_add(gap)))
     };

@@ -23,7 +23,7 @@ pub(super) fn client(job: Job, tasks: usize, hold: Millis, pause: Millis) -> Cli
 impl Dice {
     /// A network with constant delays, for the `Latency` check.
     pub(super) fn fill_steady(&mut self, plan: &mut Plan) {
-        plan.duration = 6_000;
+        plan.duration = 4_500 + plan.warm_up();
         let (handles, tasks) = self.pick(&[(1, 40), (4, 10), (24, 1)]);
         let crowd = |job| vec![client(job, tasks, 300, 1_000); handles];
         let writer = client(Job::Exclusive, 1, 600, 950);
@@ -100,7 +100,7 @@ impl Dice {
     /// More readers or permits are wanted at once than one name has room for. The seed cycles
     /// through four variants: either kind, with waits or single tries.
     pub(super) fn fill_hot(&mut self, plan: &mut Plan) {
-        (plan.masters, plan.duration) = (3, 4_400);
+        (plan.masters, plan.duration) = (3, 2_900 + plan.warm_up());
         let (job, tasks) =
             [(Job::Reader, 300), (Job::Permit(20), 60)][usize::from(plan.seed & 64 != 0)];
         let handles = self.pick(&[1, 3]);
@@ -146,6 +146,7 @@ impl Dice {
     /// More requests at once than the engine lets through. The seed cycles through four variants.
     pub(super) fn fill_burst(&mut self, plan: &mut Plan) {
         (plan.masters, plan.names, plan.duration) = (3, 1_000_000, 2_900);
+        plan.declared_new = true;
         let job = [Job::Fenced, Job::Exclusive][usize::from(plan.seed & 128 != 0)];
         plan.clients.push(client(job, 1_200, 1_000, 1_500));
         plan.faults

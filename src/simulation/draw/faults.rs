@@ -5,7 +5,6 @@ use super::super::plan::{
     Threads, Trigger,
 };
 use super::Dice;
-use crate::lock::Restarts;
 
 /// The fastest drift of a master's clock, in parts per million. Assumption A4 allows 10,000.
 const MAX_DRIFT: i64 = 9_900;
@@ -123,8 +122,6 @@ impl Dice {
             _ => Link(Some(client), Some(master)),
         };
         let directions = [Direction::Requests, Direction::Replies, Direction::Both];
-        // Only watchful clients notice a flush.
-        let flushes = plan.restarts == Restarts::Watchful && self.chance(70);
         let kind = match family {
             Family::Delay if self.chance(40) => Kind::Delay(link, 1 + self.below(TIMEOUT / 2)),
             Family::Delay => Kind::Delay(
@@ -134,7 +131,8 @@ impl Dice {
             Family::Cut => Kind::Cut(link, self.pick(&directions)),
             Family::Reset => Kind::Reset(link),
             Family::Silence => Kind::Silence(link),
-            Family::Restart if flushes => Kind::Flush(master),
+            Family::Restart if self.chance(30) => Kind::Flush(master),
+            Family::Restart if plan.group.is_none() && self.chance(10) => Kind::Evict(master),
             Family::Restart => Kind::Restart(master, self.data()),
             Family::Hang => Kind::Hang(master),
             Family::Reject => Kind::Reject(
@@ -213,7 +211,7 @@ impl Dice {
         let at = self.pick(&[1, 2, 3, 5, 50]);
         let loss = match self.below(5) {
             0 | 1 => Kind::Jump(0, 3_000),
-            2 if plan.restarts == Restarts::Watchful => Kind::Flush(0),
+            2 => Kind::Flush(0),
             _ => Kind::Restart(0, self.pick(&[Data::Empty, Data::Backup])),
         };
         plan.triggers.push(Trigger {

@@ -1,7 +1,7 @@
 //! Plans in which masters lose data again and again, or all at once.
 
 use super::super::plan::{
-    Client, Data, Direction, Fault, Job, Kind, Link, Plan, Procedure, Step, TTL, Threads, Trigger,
+    Client, Direction, Fault, Job, Kind, Link, Plan, Procedure, Step, TTL, Threads, Trigger,
 };
 use super::Dice;
 
@@ -28,18 +28,13 @@ impl Dice {
         let lowest = self.index(plan.masters);
         for from in [first, second] {
             for master in lowest..=lowest + self.index(plan.masters) {
-                // A new client takes a single server without a marker for a new one.
-                let data = if plan.masters == 1 {
-                    self.pick(&[Data::Kept, Data::Backup])
-                } else {
-                    self.data()
+                let master = master % plan.masters;
+                let kind = match self.chance(20) {
+                    true => Kind::Flush(master),
+                    false => Kind::Restart(master, self.data()),
                 };
                 let at = from + self.below(100);
-                plan.faults.push(Fault(
-                    Kind::Restart(master % plan.masters, data),
-                    at,
-                    at + 20,
-                ));
+                plan.faults.push(Fault(kind, at, at + 20));
             }
         }
         // A token or record then reaches only a bare quorum.

@@ -4,13 +4,14 @@
 //! Times are in milliseconds and chances in percent. A value that is repeated in a `pick` is more likely.
 
 mod crowds;
+mod emptied;
 mod faults;
 mod group;
 mod losses;
 pub(super) mod sick;
 mod turns;
 
-use super::plan::{Client, FOREVER, Fault, Job, Kind, Plan, Procedure, Step, Usage};
+use super::plan::{Client, FOREVER, Fault, Job, Kind, Plan, Procedure, Step, TTL, Usage};
 use crate::config::Topology;
 use crate::lock::Restarts;
 use crate::sys::simulated::splitmix;
@@ -59,6 +60,9 @@ pub(super) fn plan(seed: u64) -> Plan {
         masters: dice.pick(&[3, 3, 5]),
         group: None,
         floors: dice.chance(10),
+        info: true,
+        declared_new: dice.chance(65),
+        ttl: TTL,
         restarts: Restarts::Guarded,
         fence_jump: dice.chance(85),
         period: dice.pick(&[2_000, 2_000, 7_000, 3_600_000]),
@@ -71,6 +75,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     };
     match dice.below(100) {
         _ if seed % 4 == 3 => dice.fill_replicated(&mut plan),
+        _ if seed % 8 == 4 => dice.fill_emptied(&mut plan),
         _ if seed % 128 == 6 => dice.fill_burst(&mut plan),
         _ if seed % 32 == 5 => dice.fill_batches(&mut plan),
         _ if seed % 64 == 26 => dice.fill_hot(&mut plan),
@@ -146,7 +151,7 @@ impl Dice {
 
     /// Holders on a healthy network, whose lock the operator takes away.
     fn fill_forced(&mut self, plan: &mut Plan) {
-        plan.duration = 8_000;
+        (plan.duration, plan.declared_new) = (8_000, true);
         for _ in 0..2 {
             let job = self.pick(&[
                 Job::Fenced,

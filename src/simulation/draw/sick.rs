@@ -23,7 +23,7 @@ impl Dice {
     pub(super) fn fill_sick(&mut self, plan: &mut Plan) {
         if self.chance(50) {
             let job = self.pick(&[Job::Exclusive, Job::Exclusive, Job::Fenced, Job::Leader]);
-            plan.duration = 11_000;
+            (plan.duration, plan.declared_new) = (11_000, true);
             plan.clients = vec![crowds::client(job, 1, 80, 1); 3];
         } else {
             self.fill_faulty(plan);

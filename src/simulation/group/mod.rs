@@ -17,6 +17,7 @@ mod server;
 
 use super::faults::Faults;
 use super::plan::{Kind, Millis, Procedure, Replicated};
+use super::time::now;
 use super::world::World;
 use crate::config::Topology;
 use crate::config::group::{self, GroupConfig};
@@ -156,7 +157,9 @@ impl Group {
     /// Does what `masters start` does, unless the operator is going to admit the group.
     fn declare_new(&self, world: &World<'_>) {
         if world.plan.procedure == Some(Procedure::StateReplicas) {
-            return;
+            // Its first clients use it as a plain server.
+            lock(&self.state).node(NODES.start).offset += 1;
+            return super::world::declare_new(&self.servers[NODES.start]);
         }
         if world.plan.procedure == Some(Procedure::Admit) || !self.plan.confirms {
             return Self::record_quarantine(world);
@@ -182,6 +185,15 @@ impl Group {
             drop(self.servers[NODES.start].call(&[b"SET".into(), key.into(), value.into()]));
         }
         node.offset += 1;
+    }
+
+    /// Records that the primary was flushed, which its replicas copy.
+    pub(super) fn handle_flush(&self, world: &World<'_>) {
+        let state = &mut *lock(&self.state);
+        let node = state.node(state.primary);
+        node.offset += 1;
+        (node.recorded, node.is_blameless) = (None, false);
+        Self::record_outage(world, now());
     }
 
     /// Records that the process of `index` has ended. It keeps its role. As after loading an AOF, a

@@ -3,7 +3,7 @@
 use super::super::checks::{self, Check, Releasing};
 use super::super::health::Health;
 use super::super::history::{Hold, Request};
-use super::super::plan::{FOREVER, Job, MAX_HOLD, MIN_VALIDITY, Millis, TTL, Usage};
+use super::super::plan::{FOREVER, Job, MAX_HOLD, MIN_VALIDITY, Millis, Usage};
 use super::super::time::{now, sleep, span, unless, up_to};
 use super::Task;
 use crate::error::Error;
@@ -98,7 +98,7 @@ impl Task<'_> {
     }
 
     async fn campaign(self, name: &str) -> Result<Guard, Error> {
-        let election = self.redlock.election(name).ttl(span(TTL));
+        let election = self.redlock.election(name).ttl(span(self.world.plan.ttl));
         let election = match self.client.wait {
             FOREVER => election,
             wait => election.wait(span(wait)),
@@ -158,14 +158,14 @@ impl Task<'_> {
     /// Extends the lock when half of its validity is left.
     async fn extend(self, request: &Request, guard: &Guard) {
         join(tokio::time::sleep(guard.remaining() / 2), sleep(1)).await;
-        let wanted = TTL / 2 + up_to(TTL / 4);
+        let wanted = self.world.plan.ttl / 2 + up_to(self.world.plan.ttl / 4);
         let extended = guard.extend(span(wanted)).await;
         checks::judge_extension(self.world, request, span(wanted), &extended);
     }
 
     async fn adopt(self, request: &Request, guard: Guard, owner: &Owner) -> Option<Guard> {
         let (token, history) = (guard.token().to_owned(), &self.world.history);
-        let (from, until) = (now(), now() + TTL);
+        let (from, until) = (now(), now() + self.world.plan.ttl);
         let hold = Hold {
             request: request.clone(),
             from,
@@ -191,7 +191,12 @@ impl Task<'_> {
         let adopted = self.redlock.adopt(parts).await;
         let validity = adopted.as_ref().map(Guard::remaining).map_err(Error::clone);
         if !self.is_closed.get() {
-            checks::judge_extension(self.world, request, span(TTL / 2), &validity);
+            checks::judge_extension(
+                self.world,
+                request,
+                span(self.world.plan.ttl / 2),
+                &validity,
+            );
         }
         let guard = adopted.ok()?;
         history.borrow_mut().handed_over.remove(&token);
@@ -218,7 +223,7 @@ impl Task<'_> {
 
     /// An owner gets its lock again, and keeps it when the inner guard is released.
     async fn check_nested(self, outer: &Guard, again: Lock) {
-        let (asked, again) = (now(), again.ttl(span(TTL)));
+        let (asked, again) = (now(), again.ttl(span(self.world.plan.ttl)));
         let nested = async { again.try_acquire().await?.release().await };
         let nested = nested.await;
         let is_broken = match nested {

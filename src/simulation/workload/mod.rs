@@ -5,7 +5,7 @@ mod periodic;
 
 use super::checks;
 use super::history::{Call, Demand, OnDrop, Request};
-use super::plan::{Client, FOREVER, Fault, Job, Kind, Millis, TTL};
+use super::plan::{Client, FOREVER, Fault, Job, Kind, Millis};
 use super::time::{now, sleep, sleep_until, span, together, unless, up_to};
 use super::world::World;
 use crate::error::Error;
@@ -162,8 +162,8 @@ impl<'a> Task<'a> {
 
     fn limited(self, lock: Lock) -> Lock {
         match self.client.wait {
-            FOREVER => lock.ttl(span(TTL)),
-            wait => lock.ttl(span(TTL)).wait(span(wait)),
+            FOREVER => lock.ttl(span(self.world.plan.ttl)),
+            wait => lock.ttl(span(self.world.plan.ttl)).wait(span(wait)),
         }
     }
 

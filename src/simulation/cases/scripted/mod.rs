@@ -9,6 +9,8 @@ mod intercept;
 mod periods;
 mod repairs;
 mod restorations;
+mod roll_calls;
+mod successors;
 
 use super::races::idle;
 use super::regressions::plan;

@@ -1,0 +1,230 @@
+//! Finds the roll calls in the masters' markers, and checks what they cost.
+//!
+//! A loss is *harmless* if all masters lose their markers at once, no process ends, and no long hold
+//! loses its keys. It must cost one roll call and nothing else.
+
+use super::super::health::Health;
+use super::super::history::{Call, History, Hold};
+use super::super::network::MarkerChange;
+use super::super::plan::{FOREVER, Fault, Kind, Millis, Plan, ROLL_CALL, SHORT_HOLD, TIMEOUT};
+use super::reports::lacks_witnesses;
+use super::{Check, Violation};
+use crate::lock::Restarts;
+use crate::quorum::{Marker, MarkerState, ServerTime, quorum_of};
+use crate::sys::lock;
+
+pub(super) const UNHEARD: &str = "a second holder beside one that could not object";
+pub(super) const HARMLESS: &str = "a grant after a harmless flush";
+pub(super) const OBJECTION: &str = "an objection during a roll call";
+pub(super) const LATE_OBJECTION: &str = "an objection after a roll call";
+
+/// How long a request waits for a roll call at most.
+const WAIT_LIMIT: Millis = 6_000;
+
+/// The time in which one master had a *fresh* marker, without being declared new.
+#[derive(Clone, Copy)]
+pub(super) struct RollCall {
+    pub(super) from: Millis,
+    until: Millis,
+    /// It ended with the master's admission.
+    is_unopposed: bool,
+}
+
+fn is_roll_call(marker: Marker) -> bool {
+    marker.state == MarkerState::Fresh && marker.since != ServerTime::ZERO
+}
+
+fn is_quarantine(marker: Marker) -> bool {
+    marker.state == MarkerState::Member
+        && !marker.by_roll_call
+        && marker.since > ServerTime::LONG_AGO
+}
+
+/// Each change of a marker, with the next one on that server.
+fn successions(history: &History) -> Vec<(MarkerChange, Option<MarkerChange>)> {
+    let changes = lock(&history.markers);
+    let with_next = |(index, change): (usize, &MarkerChange)| {
+        let mut later = changes[index + 1..].iter().copied();
+        (*change, later.find(|next| next.server == change.server))
+    };
+    changes.iter().enumerate().map(with_next).collect()
+}
+
+/// In the order of their beginnings.
+fn roll_calls(history: &History) -> impl Iterator<Item = RollCall> {
+    let all = successions(history).into_iter();
+    all.filter(|(change, _)| change.marker.is_some_and(is_roll_call))
+        .map(|(change, next)| RollCall {
+            from: change.at,
+            until: next.map_or(FOREVER, |next| next.at),
+            is_unopposed: next
+                .and_then(|next| next.marker)
+                .is_some_and(|it| it.by_roll_call),
+        })
+}
+
+pub(super) fn latest_unopposed(history: &History) -> Option<RollCall> {
+    roll_calls(history).filter(|it| it.is_unopposed).last()
+}
+
+/// For how much of `from..until` a client may have waited for roll calls. It reads a marker again
+/// only when the roll call is due to end.
+pub(super) fn time_in_roll_calls(history: &History, from: Millis, until: Millis) -> Millis {
+    let (mut total, mut counted_until) = (0, from);
+    for roll_call in roll_calls(history) {
+        let end = roll_call.until.max(roll_call.from + ROLL_CALL);
+        let end = end.saturating_add(TIMEOUT).min(until);
+        total += end.saturating_sub(roll_call.from.max(counted_until));
+        counted_until = counted_until.max(end);
+    }
+    total
+}
+
+/// How much longer than its wait `call` may take. A client with faults can miss the end of a roll
+/// call, and then waits until its own limit.
+pub(super) fn roll_call_allowance(plan: &Plan, history: &History, call: &Call) -> Millis {
+    let since = call.from.saturating_sub(ROLL_CALL);
+    let health = Health::during(plan, history, since, call.until);
+    let is_in_touch = |master: &usize| health.is_in_touch(call.request.client, *master);
+    let may_miss_the_end = time_in_roll_calls(history, since, call.until) > 0
+        && !call.request.list.iter().all(is_in_touch);
+
+    time_in_roll_calls(history, call.from, call.until)
+        + if may_miss_the_end { WAIT_LIMIT } else { 0 }
+}
+
+/// Whether masters were admitted during `hold` by a roll call in which its client was frozen or cut
+/// off from a quorum, and in which no other client objected.
+pub(super) fn could_not_object(plan: &Plan, history: &History, hold: &Hold) -> bool {
+    let (client, list) = (hold.request.client, &hold.request.list);
+    let was_missed = |roll_call: RollCall| {
+        let health = Health::during(plan, history, roll_call.from, roll_call.until);
+        let reached = list
+            .iter()
+            .filter(|master| health.is_in_touch(client, **master));
+
+        // An objection at the very end can cross the admission.
+        let objects = |change: &MarkerChange| {
+            (roll_call.from..roll_call.until - TIMEOUT).contains(&change.at)
+                && change.marker.is_some_and(is_quarantine)
+        };
+        reached.count() < quorum_of(list.len()) && !lock(&history.markers).iter().any(objects)
+    };
+    roll_calls(history)
+        .filter(|roll_call| roll_call.is_unopposed && roll_call.until > hold.from)
+        .any(was_missed)
+}
+
+/// When the first fault begins that is not a harmless loss.
+fn harmless_until(plan: &Plan, history: &History) -> Millis {
+    // The history lacks what a test does by itself, in the name of a client without tasks.
+    let is_scripted = plan.clients.iter().all(|client| client.tasks == 0);
+    if is_scripted
+        || plan.restarts != Restarts::Guarded
+        || plan.group.is_some()
+        || plan.procedure.is_some()
+    {
+        return 0;
+    }
+
+    let strikes_all = |kind: fn(usize) -> Kind, at: Millis| {
+        let strikes = |master| {
+            history
+                .faults
+                .iter()
+                .any(|it| (it.0, it.1) == (kind(master), at))
+        };
+        (0..plan.masters).all(strikes)
+    };
+    // A lock's age counts from the start of its attempt.
+    let hits_long_hold = |at: Millis| {
+        history.holds.iter().any(|hold| {
+            hold.until - hold.from + TIMEOUT > SHORT_HOLD
+                && hold.from <= at + TIMEOUT
+                && at <= hold.until
+        })
+    };
+    let is_harmless = |Fault(kind, from, _): &&Fault| match kind {
+        Kind::Flush(_) => strikes_all(Kind::Flush, *from) && !hits_long_hold(*from),
+        Kind::Evict(_) => strikes_all(Kind::Evict, *from),
+        // That client only starts late.
+        Kind::Death(_) => *from == 1,
+        _ => false,
+    };
+    let others = history.faults.iter().filter(|fault| !is_harmless(fault));
+    others.map(|fault| fault.1).min().unwrap_or(FOREVER)
+}
+
+/// Whether harmless losses fail to explain that a wanted lock was free from `from` until `until`.
+/// A roll call begins only when a client notices the loss.
+pub(super) fn outlasts_roll_calls(
+    plan: &Plan,
+    history: &History,
+    from: Millis,
+    until: Millis,
+) -> bool {
+    let strikes = |fault: &&Fault| {
+        matches!(fault.0, Kind::Flush(0) | Kind::Evict(0)) && (from..until).contains(&fault.1)
+    };
+    let losses = 1 + history.faults.iter().filter(strikes).count() as u64;
+    until - from > losses * (ROLL_CALL + 2 * TIMEOUT) && until < harmless_until(plan, history)
+}
+
+/// Fails `Lockout` if harmless losses start a quarantine, or fail a request.
+pub(super) fn after(plan: &Plan, history: &History) -> Option<Violation> {
+    let end = harmless_until(plan, history);
+    let violation = |at, detail| Violation {
+        check: Check::Lockout,
+        at,
+        detail,
+    };
+
+    let starts_quarantine =
+        |change: &&MarkerChange| change.at < end && change.marker.is_some_and(is_quarantine);
+    if let Some(change) = lock(&history.markers).iter().find(starts_quarantine) {
+        return Some(violation(
+            change.at,
+            format!("a needless quarantine: {change:?}"),
+        ));
+    }
+
+    let has_failed = |call: &&Call| {
+        let error = call.error.as_ref().filter(|_| call.until < end);
+        error.is_some_and(|error| {
+            !lacks_witnesses(error) && (error.is_unreachable() || error.is_too_slow())
+        })
+    };
+    let call = history.calls.iter().find(has_failed)?;
+    Some(violation(call.until, format!("no fault explains {call:?}")))
+}
+
+/// The dangerous situations that the markers show.
+pub(super) fn situations(plan: &Plan, history: &History) -> Vec<String> {
+    let mut found = Vec::new();
+    for (change, next) in successions(history) {
+        if let Some(marker) = change.marker
+            && next.and_then(|next| next.marker).is_some_and(is_quarantine)
+            && next
+                .and_then(|next| next.marker)
+                .is_some_and(|next| next.run_id == marker.run_id)
+        {
+            found.extend(is_roll_call(marker).then_some(OBJECTION));
+            found.extend(marker.by_roll_call.then_some(LATE_OBJECTION));
+        }
+    }
+
+    let flushes = history
+        .faults
+        .iter()
+        .filter(|fault| matches!(fault.0, Kind::Flush(_)));
+    if let Some(first) = flushes.map(|fault| fault.1).min() {
+        let after = first + TIMEOUT..harmless_until(plan, history);
+        let mut holds = history.holds.iter();
+        found.extend(
+            holds
+                .any(|hold| after.contains(&hold.from))
+                .then_some(HARMLESS),
+        );
+    }
+    found.into_iter().map(str::to_owned).collect()
+}
