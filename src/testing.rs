@@ -11,15 +11,16 @@ use crate::error::Error;
 use crate::lock::{Builder, Guard, Redlock};
 use crate::master::commands::parse;
 use crate::master::commands::period::witness_record;
+use crate::master::restart::repair::{Repaired, admission_of};
 use crate::master::{CAUSE_KEY, Key, MasterAddress, Memory, REPAIR_KEY, WITNESS_KEY};
-use crate::quorum::{Loss, MARKER_KEY, Marker, ServerTime};
+use crate::quorum::{Fence, Loss, MARKER_KEY, Marker, ServerTime};
 use crate::sys::{clock, lock, runtime_time};
 use redis::{RedisResult, Value};
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The TTL of a stolen lock in milliseconds: longer than any test.
@@ -104,9 +105,9 @@ impl Builder {
     /// # Cancel safety
     /// Dropping the future drops handle and masters.
     pub async fn in_memory(mut self, masters: usize) -> Result<InMemory, Error> {
-        // No earlier process can hold a lock on these.
+        // No earlier process can hold a lock on these. The clock must only have ticked after a flush.
         if self.masters.is_empty() {
-            self.roll_call = Duration::ZERO;
+            self.roll_call = Duration::from_millis(1);
         }
 
         let numbers = 1..=masters;
@@ -117,7 +118,13 @@ impl Builder {
         let settings = self.masters(addresses);
         let redlock = connect(&settings).await?;
         redlock.core().held_locks.enable();
-        masters.iter().for_each(|master| vouch_for_periods(master));
+        let may_jump = redlock.core().settings.fence_jump;
+        let now = clock::wall().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let floor = u64::try_from(now.as_micros())
+            .ok()
+            .and_then(Fence::new)
+            .filter(|_| may_jump);
+        masters.iter().for_each(|master| vouch_for(master, floor));
         Ok(InMemory {
             clients: Arc::new(Mutex::new(vec![Client::of(&redlock)])),
             redlock,
@@ -327,18 +334,26 @@ impl Deref for InMemory {
 async fn connect(settings: &Builder) -> Result<Redlock, Error> {
     let redlock = settings.clone().build()?;
     redlock.core().settled(Duration::MAX).await?;
+    redlock.core().after_roll_call().await?;
+    redlock.core().settled(Duration::MAX).await?;
     redlock.connected(Duration::ZERO).await?;
     Ok(redlock)
 }
 
-/// Records that a new master has lost no period, so that at-most-once jobs run on it.
-fn vouch_for_periods(master: &Memory) {
+/// Records that a new master has lost no period, and that its tokens start at `floor`.
+///
+/// A client would take the floor from the master's clock, which in paused time runs ahead.
+fn vouch_for(master: &Memory, floor: Option<Fence>) {
     let stored = execute(master, &["GET", MARKER_KEY]);
     let marker = parse::bytes(&stored).and_then(|text| Marker::parse(text).ok());
-    if let Some(marker) = marker.filter(|marker| marker.by_roll_call) {
-        let record = witness_record(marker, ServerTime::ZERO);
-        execute(master, &[b"SET", WITNESS_KEY.as_bytes(), &record]);
-    }
+    let Some(marker) = marker.filter(|marker| marker.by_roll_call) else {
+        return;
+    };
+
+    let periods = witness_record(marker, ServerTime::ZERO);
+    let counters = Repaired { floor }.record(&admission_of(marker));
+    execute(master, &[b"SET", WITNESS_KEY.as_bytes(), &periods]);
+    execute(master, &["SET", REPAIR_KEY, &counters]);
 }
 
 /// Runs a command that cannot fail.

@@ -69,11 +69,21 @@ pub(crate) fn wall() -> std::time::SystemTime {
 /// The time since 1970 on the wall clock of an in-process master, and of a simulated client.
 #[cfg(feature = "testing")]
 pub(crate) fn wall_clock(now: Moment) -> std::time::Duration {
-    use std::time::Duration;
-    /// The wall clock's offset from the monotonic clock: 2026-01-01. It makes a zero timestamp older
-    /// than any realistic TTL, even on a host that has just booted.
-    const WALL_CLOCK: Duration = Duration::from_secs(1_767_225_600);
-    WALL_CLOCK.saturating_add(Duration::from_nanos(now.as_nanos()))
+    use std::sync::LazyLock;
+    use std::time::{Duration, UNIX_EPOCH};
+
+    /// The wall clock's time at the origin of the monotonic clock.
+    static ORIGIN: LazyLock<Duration> = LazyLock::new(|| {
+        let since_1970 = wall().duration_since(UNIX_EPOCH).unwrap_or_default();
+        since_1970.saturating_sub(monotonic().since(Moment::ZERO))
+    });
+
+    // A simulation starts on 2026-01-01, so that a seed gives the same history on any day.
+    #[cfg(test)]
+    if super::simulated::now().is_some() {
+        return Duration::from_secs(1_767_225_600).saturating_add(now.since(Moment::ZERO));
+    }
+    ORIGIN.saturating_add(now.since(Moment::ZERO))
 }
 
 #[cfg(test)]

@@ -83,7 +83,8 @@ impl Fixture {
     /// Masters in this process; clients share their settings, the prefix among them.
     #[cfg(feature = "testing")]
     pub(crate) async fn in_memory(prefix: &'static str, size: usize) -> Self {
-        let settings = Redlock::builder().prefix(prefix);
+        // The steps expect the small tokens of servers that were declared new.
+        let settings = Redlock::builder().prefix(prefix).fence_jump(false);
         Self {
             name: format!("{size} × in memory"),
             masters: Masters::InMemory(settings.in_memory(size).await.unwrap()),
@@ -267,7 +268,7 @@ impl Fixture {
             };
             found.extend(
                 keys.iter()
-                    .filter(|key| key.as_bytes() != Some(MARKER))
+                    .filter(|key| !key.as_bytes().is_some_and(is_about_the_master))
                     .map(|key| format!("master {master} has {}", key.text())),
             );
         }
@@ -301,4 +302,9 @@ fn imitate(imitation: Imitation) -> ScriptedMaster {
         }
     }
     master
+}
+
+/// Whether `key` is a record of the master's admission, which outlasts all locks.
+fn is_about_the_master(key: &[u8]) -> bool {
+    [MARKER, b"quorumlock:repair", b"quorumlock:periods"].contains(&key)
 }

@@ -48,7 +48,7 @@ async fn two_handles_exclude_each_other_and_take_turns() {
 
 #[tokio::test]
 async fn settings_are_those_of_the_builder() {
-    let settings = Redlock::builder().prefix("app:");
+    let settings = Redlock::builder().prefix("app:").fence_jump(false);
     let masters = settings.in_memory(3).await.unwrap();
     let guard = masters.lock("a").fenced().acquire().await.unwrap();
     assert_eq!(guard.fence().unwrap().number(), 1);
