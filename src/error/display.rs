@@ -252,6 +252,9 @@ fn hint(fault: &Fault) -> Option<&'static str> {
         FaultKind::NoPermission if reason == Some(Reason::ForbiddenRepair) => {
             "run this as a user with ~quorumlock:*, such as `operator` in docker/masters/users.conf"
         }
+        FaultKind::NoPermission if reason == Some(Reason::ForbiddenMarker) => {
+            "grant that permission; with the restart mode `off`, a restart can give a second holder"
+        }
         FaultKind::NoPermission => "grant the user the permissions that locks need",
         FaultKind::OutOfMemory => {
             "raise the server's memory limit, or move other data off it; a flush or eviction would delete locks"

@@ -451,8 +451,7 @@ impl Fault {
             _ => "+eval +get +set and ~quorumlock:member",
         };
         self.explained(&format!(
-            "restarts cannot be detected without {needed}: grant that, or accept a second holder \
-             after a restart with the restart mode `off`"
+            "restart detection needs {needed}, unless its mode is `off`"
         ))
     }
 

@@ -4,7 +4,7 @@
 //! replicated group, the library also writes the key that it confirms reads with.
 
 use std::net::{IpAddr, ToSocketAddrs};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use quorumlock::config::Topology;
@@ -161,14 +161,17 @@ async fn describe(
 ///
 /// A server without a restart marker has either restarted empty or been flushed. If its statistics
 /// show no deletion, clients conclude that it restarted, and count its uptime towards the
-/// quarantine. A DEL would destroy that evidence, and so prolong the quarantine.
+/// quarantine and its periods. A DEL would destroy that evidence, and so prolong the quarantine or
+/// have at-most-once jobs refused.
 fn may_delete(diagnosis: &Diagnosis) -> bool {
     let may_be_new_or_restarted = diagnosis.needs_repair
         || !matches!(
             diagnosis.membership,
             Membership::Member | Membership::Unwatched
         );
-    diagnosis.max_ttl.is_some() || !may_be_new_or_restarted
+    let is_witness = |from| from < UNIX_EPOCH + clock::wall();
+    let would_lose_periods = diagnosis.periods_from.is_some_and(is_witness);
+    diagnosis.max_ttl.is_some() || !may_be_new_or_restarted && !would_lose_periods
 }
 
 /// Runs `work` concurrently on every reachable master.

@@ -45,7 +45,7 @@ pub(super) fn of(deployment: &Deployment, findings: &[Finding]) -> Guarantee {
     } else {
         let limit = match deployment.restarts {
             Restarts::Strict => "also after restarts",
-            _ => "unless emptied masters are treated as new; --restarts strict prevents that",
+            _ => "unless the masters are emptied while the holder is frozen, cut off or detached",
         };
         (
             "independent",

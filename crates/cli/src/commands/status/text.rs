@@ -390,7 +390,7 @@ fn membership_note(membership: Membership) -> String {
             format!("; not admitted for another {}", show(left))
         }
         Membership::Undecided { left: None } => "; not admitted yet".to_owned(),
-        Membership::Unwatched => "; unwatched: restarts or failovers go undetected".to_owned(),
+        Membership::Unwatched => "; unwatched: restarts or failovers can go undetected".to_owned(),
         Membership::BadMarker => "; incompatible restart marker".to_owned(),
         _ => String::new(),
     }

@@ -164,7 +164,7 @@ fn finding(
         ),
         Purpose::Restarts => (
             "quorumlock:member",
-            "Restarts go undetected, so the master may grant a lock twice.",
+            "Without the marker, clients refuse the master. Without INFO, they identify it by a loaded script, and cannot follow a moved name.",
             "+info +time +get +set +eval ~quorumlock:member",
         ),
         Purpose::Records => (

@@ -1,6 +1,6 @@
 //! Reports the library's verdicts on restarts and failovers.
 //!
-//! A master is "unwatched" if clients cannot detect its restarts, and let it vote regardless.
+//! A master is "unwatched" if clients can miss its restarts or failovers, and let it vote regardless.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -41,10 +41,13 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
             "Clients cannot use {}: {cause}.",
             named(deployment, &indices)
         );
-        findings.push(Finding::danger("client", &indices, what).with_advice(
-            "It does not vote.",
-            "Resolve that error; a slow connection needs a longer --connect-timeout.",
-        ));
+        let forbids_marker = |fault: &Fault| Reason::of(fault) == Some(Reason::ForbiddenMarker);
+        let fix = match faults(deployment, &indices).any(forbids_marker) {
+            true => "Allow +eval +get +set ~quorumlock:member.",
+            false => "Resolve that error; a slow connection needs a longer --connect-timeout.",
+        };
+        findings
+            .push(Finding::danger("client", &indices, what).with_advice("It does not vote.", fix));
     }
     if deployment.restarts == Restarts::Off {
         let (what, fix) = (
@@ -73,7 +76,7 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
         )
     {
         findings.push(Finding::ok("restarts", match deployment.diagnosed(|it| it.was_admitted).is_empty() {
-            true => "New deployment, as far as clients can tell: no master has a restart marker. If they can restart empty, use --restarts strict.",
+            true => "No master has a restart marker, so they are new or were emptied. No quarantine is running.",
             false => "No master is quarantined.",
         }));
     }
@@ -92,7 +95,7 @@ fn remedy_for_marker(deployment: &Deployment, indices: &[usize]) -> &'static str
     let is_malformed = |fault: &Fault| Reason::of(fault) == Some(Reason::MalformedMarker);
     match faults(deployment, indices).any(is_malformed) {
         true => {
-            "Stop the program that wrote quorumlock:member. Without that key a server can pass for a new one and skip its quarantine, so delete it only once the server has run for the maximum TTL without a failover or flush."
+            "Stop the program that wrote quorumlock:member. Without that key a roll call can take the place of a quarantine, so delete it only once the server has run for the maximum TTL without a failover or flush."
         }
         false => {
             "Give this host the --max-ttl (QUORUMLOCK_MAX_TTL) of the other clients. Only if the masters differ from all clients, follow `quorumlock masters set-max-ttl --help`; a lower maximum shortens their quarantine."
@@ -134,7 +137,7 @@ fn waiting(deployment: &Deployment) -> Vec<Finding> {
             ),
             true => (
                 format!("Not admitted yet: {who}, for up to {longest}."),
-                "A new deployment is usable immediately only if all its masters are reachable, and without --restarts strict. Otherwise it is treated like one that lost data.",
+                "Masters without markers vote after a roll call only if all of them are reachable, and without --restarts strict. Otherwise they are treated like ones that lost data.",
             ),
         };
         let finding = match has_quorum {
@@ -171,11 +174,13 @@ fn remedy_for_waiting(deployment: &Deployment, indices: &[usize], has_quorum: bo
 
 /// Whether the cause of a quarantine rules out that the master is new.
 fn shows_earlier_use(fault: &Fault) -> bool {
-    use QuarantineCause::{Failover, Replacement, Restart, Resynchronization, SlotMigration};
+    use QuarantineCause::{
+        Failover, MissingScript, Replacement, Restart, Resynchronization, SlotMigration,
+    };
 
     matches!(
         fault.quarantine_cause(),
-        Some(Restart | Failover | Resynchronization | SlotMigration | Replacement)
+        Some(Restart | Failover | Resynchronization | SlotMigration | Replacement | MissingScript)
     )
 }
 
@@ -210,12 +215,12 @@ pub(super) fn unwatched(deployment: &Deployment) -> Vec<Finding> {
     }
     let finding = |(indices, cause): (Vec<usize>, String)| {
         let what = format!(
-            "Restart protection is off (unwatched) {}: {cause}.",
+            "Restart protection is incomplete (unwatched) {}: {cause}.",
             on(deployment, &indices)
         );
         Finding::warning("restarts", &indices, what).with_advice(
-            "It votes even after losing locks, so one restart or failover can give two holders.",
-            "Allow +info +time +get +set +eval ~quorumlock:member ~quorumlock:lineage. If the server lacks those, keep it down for the maximum TTL at each restart.",
+            "If it keeps its marker but loses a lock, as with a snapshot or a failover, that lock can get a second holder.",
+            "Allow +info and ~quorumlock:lineage, or else +script|load +script|exists and ~quorumlock:script. If the server lacks those, keep it down for the maximum TTL at each restart.",
         )
     };
     causes(deployment, Membership::Unwatched)
@@ -240,7 +245,7 @@ pub(super) fn failover(deployment: &Deployment) -> Vec<Finding> {
     }
     let what = format!("Replication is or was in use {}.", on(deployment, &indices));
     findings.push(Finding::warning("failover", &indices, what).with_advice(
-        "The quarantine covers a failover only if the old primary has stopped serving. A holder can keep extending on a stale primary while another client locks on the promoted replica; one such master is enough for two holders.",
+        "The quarantine covers a failover only if the old primary stops serving, or its name leads every client to the new one. Otherwise a holder can keep extending on the stale primary while another client locks on the promoted replica; one such master is enough for two holders.",
         "Put ?replicas=R in the URL, with the number of replicas, so that they confirm each lock. Or make sure that the old primary is stopped or demoted before clients reach the new one.",
     ));
     findings
