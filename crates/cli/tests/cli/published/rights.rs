@@ -65,7 +65,7 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
     ("+eval", Release),
     ("+incr", Fence),
     ("+info", DetectRestarts),
-    ("+time", DetectRestarts),
+    ("+time", Operation::OncePer),
     ("+publish", PublishRelease),
     ("+subscribe", Subscribe),
     ("+unsubscribe", Unsubscribe),
@@ -81,7 +81,13 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
 ];
 
 /// Rights that have a fallback. These tests leave them out.
-const WITH_FALLBACK: [&str; 2] = ["+setrange", "~quorumlock:floor:*"];
+const WITH_FALLBACK: [&str; 5] = [
+    "+setrange",
+    "~quorumlock:floor:*",
+    "+script|load",
+    "+script|exists",
+    "~quorumlock:script",
+];
 /// Rights that matter only after a restart or failover, where other tests remove them.
 const FOR_RECOVERY: [&str; 4] = [
     "~quorumlock:cause",
