@@ -7,6 +7,7 @@ mod answers;
 mod editor;
 #[cfg(feature = "client")]
 mod max_ttl;
+mod roll_call;
 
 use super::super::Drift;
 use super::*;
@@ -133,22 +134,31 @@ impl Fixture {
         }
     }
 
+    /// Lets the time pass until a roll call has ended, and returns that moment with the writes.
+    fn end_roll_call(&mut self) -> (Moment, Vec<(usize, Write)>) {
+        let end = self.admission.next_due(NOW).unwrap();
+        self.pass(end.since(NOW));
+        (end, self.settle(end))
+    }
+
     fn votes(&self, now: Moment) -> Vec<usize> {
         self.admission.votes(now).iter().collect()
     }
 }
 
 #[test]
-fn a_new_deployment_of_any_size_is_claimed_and_used_at_once() {
+fn unmarked_masters_of_any_number_vote_after_a_roll_call() {
     for masters in 1..=7 {
+        let each = |write| Vec::from_iter((0..masters).map(|master| (master, write)));
         let mut fixture = Fixture::new(masters, RestartPolicy::Usual, vec![None; masters]);
-        let written = fixture.settle(NOW);
-        let count = |wanted| written.iter().filter(|(_, w)| *w == wanted).count();
-        assert_eq!(
-            (count(Write::Claim), count(Write::Commit)),
-            (masters, masters)
-        );
-        assert_eq!(fixture.votes(NOW), (0..masters).collect::<Vec<_>>());
+        assert_eq!(fixture.settle(NOW), each(Write::Claim));
+        assert!(fixture.votes(NOW).is_empty() && fixture.admission.awaits_roll_call(NOW));
+
+        let (end, written) = fixture.end_roll_call();
+        assert_eq!(end, NOW.plus(ROLL_CALL + Drift::default().of(ROLL_CALL)));
+        assert_eq!(written, each(Write::Commit));
+        assert_eq!(fixture.votes(end), (0..masters).collect::<Vec<_>>());
+        assert!(!fixture.admission.awaits_roll_call(end));
     }
 }
 
@@ -289,10 +299,10 @@ fn with_the_policy_off_nothing_is_sent_and_all_masters_vote() {
 }
 
 #[test]
-fn a_forbidden_marker_disables_detection_only_for_that_master() {
+fn a_forbidden_marker_keeps_only_that_master_from_voting() {
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 3]);
     fixture.admission.handle_unreadable(2);
-    assert_eq!(fixture.admission.verdict(2, NOW), Verdict::Unwatched);
+    assert_eq!(fixture.admission.verdict(2, NOW), Verdict::Away);
     // An unreadable master is no evidence of a new deployment.
     let written: Vec<_> = [0, 1]
         .into_iter()
@@ -307,7 +317,7 @@ fn a_forbidden_marker_disables_detection_only_for_that_master() {
     let due = fixture.admission.next_due(NOW).unwrap();
     fixture.pass(due.since(NOW));
     fixture.settle(due);
-    assert_eq!(fixture.votes(due), [0, 1, 2]);
+    assert_eq!(fixture.votes(due), [0, 1]);
 }
 
 #[test]
@@ -415,14 +425,14 @@ fn a_claim_is_committed_only_once_no_other_master_would_be_quarantined_for_it() 
         assert_eq!(fixture.next_write(0), expected, "{markers:?}");
     }
 
-    // A master whose marker is forbidden is ready at once, and one that is unread is not.
+    // A master whose marker is forbidden is no more ready than one that is unread.
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![fresh, None]);
     fixture.read(0);
     assert_eq!(fixture.next_write(0), None);
     fixture.admission.handle_unreadable(1);
-    assert_eq!(fixture.next_write(0), Some(Write::Commit));
+    assert_eq!(fixture.next_write(0), None);
 
-    // Nor does the commit wait until that master is claimed, which it never is.
+    // But the commit does not wait until that master is claimed, which it never is.
     let mut fixture = Fixture::new(4, RestartPolicy::Usual, vec![fresh; 4]);
     fixture.admission.handle_unreadable(3);
     (0..3).for_each(|master| fixture.read(master));
@@ -465,7 +475,8 @@ fn a_max_ttl_longer_than_the_time_since_1970_does_not_quarantine_a_new_deploymen
         fixture.admission.handle_connected(master);
     }
     fixture.settle(NOW);
-    assert_eq!(fixture.votes(NOW), [0, 1, 2]);
+    let (end, _) = fixture.end_roll_call();
+    assert_eq!(fixture.votes(end), [0, 1, 2]);
 }
 
 #[test]

@@ -69,7 +69,7 @@ fn a_quarantine_counts_from_the_start_of_the_process_only_if_nothing_was_lost_la
         ("a new deployment",             usual,  Claim,       untouched, None, Some((Fresh, ago(0)))),
         ("a known master is not new",    usual,  Claim,       untouched, used, Some((Member, ago(0)))),
         ("a read writes nothing",        usual,  Look,        untouched, used, None),
-        ("a commit needs no quarantine", usual,  Commit,      stored(Fresh, "now", ago(3)),  None, Some((Member, ZERO))),
+        ("a declared master is intact",  usual,  Commit,      stored(Fresh, "now", ZERO),    None, Some((Member, ZERO))),
         ("seen after a flush",           usual,  Quarantine,  stored(Seen, "now", ago(3)),   None, Some((Member, ago(3)))),
         ("a claim spares a quarantine",  usual,  Claim,       stored(Member, "now", ago(3)), None, None),
         ("an old member keeps its time", usual,  AdmitByHand, stored(Member, "now", ago(90)), None, None),

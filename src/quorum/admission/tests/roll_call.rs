@@ -1,0 +1,187 @@
+//! What a roll call writes, and who objects to it.
+
+use super::*;
+
+fn editor(policy: RestartPolicy) -> MarkerEditor {
+    MarkerEditor::new(config(1, policy), None)
+}
+
+fn ago(span: Duration) -> ServerTime {
+    facts("now").time.minus(span)
+}
+
+fn claimed(since: ServerTime) -> Marker {
+    Marker {
+        state: MarkerState::Fresh,
+        ..member("now", since)
+    }
+}
+
+fn called(since: ServerTime) -> Marker {
+    Marker {
+        by_roll_call: true,
+        ..member("now", since)
+    }
+}
+
+fn edit(write: Write, seen: Observation, remembered: Option<Marker>) -> Option<Marker> {
+    let editor = editor(RestartPolicy::Usual);
+    let order = Order::new(write, None, &editor.config());
+    editor.edit(0, order, &seen, &[remembered])
+}
+
+#[test]
+fn a_commit_dates_the_marker_from_the_possible_loss() {
+    let began = ago(ROLL_CALL);
+    let flushed = Observation::new(facts("now"), Some(claimed(began)));
+    let untouched = Observation {
+        never_deleted: true,
+        ..flushed
+    };
+    let known = Some(member("now", ServerTime::ZERO));
+
+    for (seen, remembered, lost_at) in [
+        (untouched, None, ago(facts("now").uptime)),
+        (flushed, None, began),
+        (untouched, known, began),
+    ] {
+        let expected = called(lost_at.minus(QUARANTINE));
+        assert_eq!(edit(Write::Commit, seen, remembered), Some(expected));
+    }
+}
+
+#[test]
+fn no_commit_precedes_the_end_of_the_roll_call_by_the_servers_clock() {
+    let began = ago(ROLL_CALL - Duration::from_millis(1));
+    let seen = Observation::new(facts("now"), Some(claimed(began)));
+    assert_eq!(edit(Write::Commit, seen, None), None);
+}
+
+#[test]
+fn only_an_operators_word_makes_a_master_new() {
+    let empty = Observation::new(facts("now"), None);
+    let declared = Observation {
+        is_declared_new: true,
+        ..empty
+    };
+    let in_roll_call = Observation::new(facts("now"), Some(claimed(ago(Duration::ZERO))));
+    let new = Some(member("now", ServerTime::ZERO));
+
+    assert_eq!(
+        edit(Write::Claim, declared, None),
+        Some(claimed(ServerTime::ZERO))
+    );
+    assert_eq!(edit(Write::DeclareNew, empty, None), new);
+    assert_eq!(edit(Write::DeclareNew, in_roll_call, None), new);
+
+    // A later admission vouches for the locks, but not for counters and periods.
+    let since = ago(QUARANTINE);
+    let admitted = Observation::new(facts("now"), Some(called(since)));
+    assert_eq!(edit(Write::DeclareNew, admitted, None), None);
+    assert_eq!(
+        edit(Write::AdmitByHand, admitted, None),
+        Some(member("now", since))
+    );
+}
+
+#[test]
+fn a_client_objects_only_with_a_reason_but_then_also_late() {
+    let usual = editor(RestartPolicy::Usual);
+    let intact = member("now", ServerTime::ZERO);
+    let plain = Observation::new(facts("now"), None);
+    let with = |change: fn(&mut Observation)| {
+        let mut seen = plain;
+        change(&mut seen);
+        seen
+    };
+
+    #[rustfmt::skip]
+    let cases = [
+        ("an idle client",          usual, plain, intact, false),
+        ("an earlier roll call",    usual, plain, called(ago(QUARANTINE * 2)), false),
+        ("a past quarantine",       usual, plain, member("now", ago(QUARANTINE * 2)), false),
+        ("its script has survived", usual, with(|it| it.is_known_process = Some(true)), member("-", ServerTime::ZERO), false),
+        ("a lost lock",             usual, with(|it| it.has_lost_lock = true), intact, true),
+        ("another process",         usual, plain, member("before", ServerTime::ZERO), true),
+        ("its script is gone",      usual, with(|it| it.is_known_process = Some(false)), intact, true),
+        ("replication",             usual, with(|it| it.replicated = true), intact, true),
+        ("a running quarantine",    usual, plain, member("now", ago(T)), true),
+        ("a watchful client",       usual.watchful(true), plain, intact, true),
+        ("a strict client",         editor(RestartPolicy::Strict), plain, intact, true),
+    ];
+    for (case, editor, seen, before, objects) in cases {
+        let now = ago(Duration::ZERO);
+        let storing = |marker| Observation { marker, ..seen };
+        let claim = Order::new(Write::Claim, None, &editor.config());
+        let expected = if objects {
+            member("now", now)
+        } else {
+            claimed(now)
+        };
+        assert_eq!(
+            editor.edit(0, claim, &seen, &[Some(before)]),
+            Some(expected),
+            "{case}"
+        );
+
+        for marker in [claimed(now), called(ago(QUARANTINE))] {
+            let interpreted = editor.interpret(&storing(Some(marker)), Some(before));
+            assert_eq!(interpreted.is_none(), objects, "{case}: {marker}");
+        }
+
+        // Neither another client's objection nor an operator's admission is replaced.
+        for marker in [member("now", now), member("now", ago(QUARANTINE))].map(Some) {
+            assert_eq!(
+                editor.interpret(&storing(marker), Some(before)),
+                marker,
+                "{case}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_strict_client_waits_a_quarantine_after_the_loss_of_a_roll_call() {
+    let marker = Some(called(ago(QUARANTINE)));
+    for (policy, wait) in [
+        (RestartPolicy::Usual, None),
+        (
+            RestartPolicy::Strict,
+            Some(QUARANTINE + Drift::default().of(QUARANTINE)),
+        ),
+    ] {
+        let mut fixture = Fixture::new(1, policy, vec![marker]);
+        assert_eq!(fixture.settle(NOW), []);
+        assert_eq!(
+            fixture.admission.votes_from(NOW),
+            wait.map(|wait| NOW.plus(wait))
+        );
+    }
+}
+
+#[test]
+fn requests_wait_only_for_a_roll_call_that_can_give_a_quorum() {
+    let fresh = Some(claimed(ago(Duration::ZERO)));
+    let voting = Some(member("now", ServerTime::ZERO));
+    let quarantined = Some(member("now", ago(Duration::ZERO)));
+
+    for (policy, markers, awaits) in [
+        (RestartPolicy::Usual, [fresh, fresh, quarantined], true),
+        (RestartPolicy::Usual, [fresh, voting, quarantined], true),
+        (RestartPolicy::Usual, [fresh, voting, voting], false),
+        (
+            RestartPolicy::Usual,
+            [fresh, quarantined, quarantined],
+            false,
+        ),
+        (RestartPolicy::ReadOnly, [fresh, fresh, fresh], false),
+    ] {
+        let mut fixture = Fixture::new(3, policy, markers.into());
+        fixture.settle(NOW);
+        assert_eq!(
+            fixture.admission.awaits_roll_call(NOW),
+            awaits,
+            "{markers:?}"
+        );
+    }
+}
