@@ -1,6 +1,6 @@
 //! Connections that are dead, stale or misdirected are replaced, and a loss names its cause.
 
-use crate::support::{ms, secs};
+use crate::support::{calls, ms, secs};
 use quorumlock::{Answer, FaultKind, Guard, Redlock, Released, Restarts};
 use quorumlock_masters::{Fleet, Network, Rule, Server, eventually};
 use std::net::SocketAddr;
@@ -162,6 +162,7 @@ async fn a_set_that_arrives_on_a_replaced_connection_is_deleted() {
     let server = Server::start();
     let balancer = Balancer::to(&server).await;
     let redlock = balancer.connect().await;
+    let sets_before = calls(&server, "set");
     balancer.freeze.notify_waiters();
     redlock
         .lock("a")
@@ -173,9 +174,8 @@ async fn a_set_that_arrives_on_a_replaced_connection_is_deleted() {
         .unwrap();
     balancer.thaw.notify_waiters();
     let check = tokio::task::spawn_blocking(move || {
-        let stats = || server.command(&["INFO", "commandstats"]).unwrap().text();
         eventually(secs(10), || {
-            stats().contains("cmdstat_set:calls=2,") && !server.exists("a")
+            calls(&server, "set") == sets_before + 2 && !server.exists("a")
         })
     });
     assert!(check.await.unwrap());

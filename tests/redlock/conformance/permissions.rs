@@ -13,7 +13,15 @@ use quorumlock::{Answer, Error, FaultKind};
 use quorumlock_masters::Flavour;
 use std::time::Duration;
 
-const MINIMAL: [&str; 6] = ["+set", "+get", "+pttl", "+pexpire", "+del", "+eval"];
+const MINIMAL: [&str; 7] = [
+    "+set",
+    "+get",
+    "+pttl",
+    "+pexpire",
+    "+del",
+    "+eval",
+    "~quorumlock:member",
+];
 /// What fencing needs beside those.
 const FENCING: [&str; 2] = ["+incr", "~quorumlock:fence:locks:*"];
 const TTL: Duration = Duration::from_secs(10);

@@ -178,11 +178,13 @@ async fn a_number_of_another_resource_is_refused() {
     assert_eq!(server.get("key").unwrap(), b"1");
 }
 
-/// After the counters are lost, the resource rejects new holders until `raise_fence` restores them.
+/// If tokens may not jump, the resource rejects new holders after a loss until `raise_fence` restores
+/// the counters.
 #[tokio::test]
 async fn after_counters_were_lost_raising_lets_new_holders_in() {
     let (masters, server) = (Fleet::start(3), Server::start());
-    let redlock = Redlock::connect(masters.urls()).await.unwrap();
+    let builder = Redlock::builder().masters(masters.urls());
+    let redlock = builder.fence_jump(false).connect().await.unwrap();
     let mut store = connect_store(&server).await;
     let mut last = None;
     for _ in 0..3 {

@@ -210,7 +210,7 @@ async fn bad_input_is_refused_before_anything_is_sent() {
 }
 
 #[tokio::test]
-async fn an_uncontended_permit_or_read_lock_is_one_command() {
+async fn an_uncontended_permit_or_read_lock_is_one_command_beside_the_check() {
     let fleet = Fleet::start(1);
     let redlock = connect_all(fleet.urls()).await;
     let mut guards = Vec::new();
@@ -220,6 +220,7 @@ async fn an_uncontended_permit_or_read_lock_is_one_command() {
             guards.push(lock.clone().acquire().await.unwrap());
             let mut lines = monitor.stop();
             lines.retain(|line| !line.contains(" lua] "));
+            lines.retain(|line| !line.ends_with(r#""GET" "quorumlock:member""#));
             assert_eq!(lines.len(), 1, "{lines:?}");
         }
     }

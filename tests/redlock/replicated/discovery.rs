@@ -38,7 +38,10 @@ fn a_sentinel_that_is_wrong_is_outvoted() {
         let (redlock, ()) = tokio::join!(client.connect(), resume);
         let guard = acquire(&redlock.unwrap(), "a").await;
         assert_eq!(group[0].get(KEY).unwrap(), guard.token().as_bytes());
-        assert_eq!(command(&other[0], "DBSIZE"), "0");
+        assert!(
+            other[0].keys().is_empty()
+                && other[0].get(quorumlock_masters::MARKER) == Some(Vec::new())
+        );
     });
 }
 

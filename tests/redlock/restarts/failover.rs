@@ -7,14 +7,14 @@ use crate::fixture::{GENEROUS, connect_all_with, connect_with};
 use quorumlock::{FaultKind, Membership, Redlock, Released, Restarts};
 use quorumlock_masters::{Fleet, Network, Reply, ScriptedMaster, Server, eventually};
 
-fn pair() -> Fleet {
+pub(super) fn pair() -> Fleet {
     Fleet::with(2, |_| {
         Server::builder().args(["--repl-diskless-sync", "no"])
     })
     .unwrap()
 }
 
-fn follow(replica: &Server, primary: &Server) {
+pub(super) fn follow(replica: &Server, primary: &Server) {
     command(replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     let info = || command(replica, "INFO replication").text();
     assert!(eventually(GENEROUS, || info().contains("link_status:up")));

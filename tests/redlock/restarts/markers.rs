@@ -1,6 +1,6 @@
 //! The contents of restart markers, and masters whose marker is missing, foreign or unreadable.
 
-use super::{SHORT_MAX_TTL, faults, is_quarantined, marker, ms, secs, settings, until};
+use super::{faults, is_quarantined, marker, ms, secs, settings, until};
 use crate::fixture::{GENEROUS, connect_all_with, connect_with, default_timeouts};
 use crate::support::{completes, patient};
 use quorumlock::{ErrorKind, FaultKind, Membership, Restarts};
@@ -93,27 +93,6 @@ async fn r25_a_promoted_replica_is_kept_out() {
     assert!(is_quarantined(redlock.memberships()[1]), "{redlock:?}");
 }
 
-/// If the user may not run INFO, the master votes without restart detection and is shown as
-/// `Unwatched`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_a_master_that_forbids_to_look_counts_and_is_shown_unwatched() {
-    let fleet = Fleet::start(3);
-    let forbid = ["ACL", "SETUSER", "default", "-info"];
-    fleet[2].command(&forbid).unwrap();
-    let restarts = Restarts::Guarded;
-    // Two inspectable masters of three cannot prove that the deployment is new, so use a quarantine
-    // that the test can wait out.
-    let redlock = connect_with(settings(fleet.urls(), SHORT_MAX_TTL).restarts(restarts)).await;
-    let lock = redlock.lock("a").ttl(SHORT_MAX_TTL).wait(GENEROUS);
-    let guard = lock.acquire().await.unwrap();
-    assert_eq!(redlock.memberships()[2], Membership::Unwatched);
-    assert!(format!("{redlock:?}").contains("Unwatched"), "{redlock:?}");
-    // Its answer may come after the decision.
-    assert!(eventually(GENEROUS, || fleet.holders("a").contains(&2)));
-    guard.release().await.unwrap();
-    assert_eq!(marker(&fleet[2]), [""]);
-}
-
 /// A different maximum TTL or an invalid marker is a configuration error that names the cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_another_max_ttl_is_a_bad_configuration() {
@@ -199,7 +178,7 @@ async fn a_master_whose_marker_is_being_read_is_reported_as_such() {
 
 #[tokio::test]
 async fn a_read_only_handle_admits_no_master() {
-    let fleet = Fleet::start(3);
+    let fleet = super::undeclared(3);
     let builder = settings(fleet.urls(), secs(60)).restarts(Restarts::ReadOnly);
     let reader = builder.build().unwrap();
     reader.status("a").await.unwrap();

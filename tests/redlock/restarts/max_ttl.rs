@@ -149,7 +149,7 @@ async fn admit_replaces_a_max_ttl_only_with_one_that_was_set() {
 
 #[tokio::test]
 async fn ttl_can_be_checked_before_the_maximum_is_recorded() {
-    let (fleet, long) = (Fleet::start(1), ms(300_000));
+    let (fleet, long) = (super::undeclared(1), ms(300_000));
     let builder = Redlock::builder().masters(fleet.urls());
     let refused = builder.check_ttl(long).unwrap_err().to_string();
     assert!(!fleet[0].exists("quorumlock:member"));

@@ -1,11 +1,15 @@
 //! Restart detection, quarantine and counter restoration on real servers (R25, case 2).
 
 mod bounded;
+mod emptied;
 mod failover;
 mod fences;
+mod harmless;
+mod hidden_process;
 mod markers;
 mod max_ttl;
 mod mid_attempt;
+mod moved_name;
 mod new_deployment;
 mod quarantine;
 mod repair;
@@ -13,7 +17,8 @@ mod repair;
 use crate::fixture::{GENEROUS, builder_for};
 use crate::support::{ms, secs};
 use quorumlock::{
-    Answer, Builder, Error, Fault, FaultKind, Fence, MasterAddress, Membership, Redlock, Restarts,
+    Answer, Builder, Error, Fault, FaultKind, Fence, MasterAddress, MasterAnswer, Membership,
+    QuarantineCause, Redlock, Restarts,
 };
 use quorumlock_masters::{Fleet, Server, Stopwatch};
 use std::time::Duration;
@@ -24,6 +29,33 @@ pub(crate) const SHORT_MAX_TTL: Duration = Duration::from_secs(1);
 /// The default policy, [`Restarts::Guarded`], with this maximum TTL.
 fn settings(urls: impl IntoIterator<Item: Into<MasterAddress>>, max_ttl: Duration) -> Builder {
     builder_for(urls).max_ttl(max_ttl)
+}
+
+/// Servers as a user starts them: nobody has said that they are new.
+fn undeclared(count: usize) -> Fleet {
+    Fleet::with(count, |_| Server::builder().undeclared()).unwrap()
+}
+
+/// A client with only its URLs. The timeouts are those of every test, for a busy host.
+async fn ordinary(urls: impl IntoIterator<Item: Into<MasterAddress>>) -> Redlock {
+    builder_for(urls).connect().await.unwrap()
+}
+
+fn flush(servers: &[Server]) {
+    for server in servers {
+        command(server, "FLUSHDB");
+    }
+}
+
+/// Asserts that a single try for `a` meets a quarantine, and returns its cause.
+async fn quarantine_of(redlock: &Redlock) -> QuarantineCause {
+    let error = redlock.lock("a").try_acquire().await.unwrap_err();
+    let cause = |master: &MasterAnswer| match master.answer() {
+        Answer::Failed(fault) => fault.quarantine_cause(),
+        _ => None,
+    };
+    let found = error.masters().iter().find_map(cause);
+    found.unwrap_or_else(|| panic!("{error}"))
 }
 
 /// The fault of each master, where it is one.

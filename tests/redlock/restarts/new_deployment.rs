@@ -1,4 +1,4 @@
-//! A new deployment is usable at once, unless a master is down or the restart policy forbids it.
+//! Masters that were declared new are usable at once, unless a master is down or the restart policy forbids it.
 
 use super::{SHORT_MAX_TTL, faults, is_quarantined, marker, secs, settings, until};
 use crate::fixture::{GENEROUS, connect_all_with, connect_with};

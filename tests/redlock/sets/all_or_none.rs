@@ -124,13 +124,13 @@ async fn an_error_in_the_middle_undoes_what_was_set() {
         "+del",
         "+pexpire",
         "+pttl",
-        "(+set ~a)",
+        "(+set ~a ~quorumlock:member)",
     ];
     let fleet = Fleet::start(1);
     let server: &Server = &fleet[0];
     drop(server.command(&user).unwrap());
     let url = format!("redis://worker:secret@{}", server.address());
-    let redlock = Redlock::connect([url]).await.unwrap();
+    let redlock = connect_all([url]).await;
     let monitor = server.monitor().unwrap();
     let request = redlock.lock_all(["a", "b"]);
     for (request, sets) in [(request.clone(), 1), (request.fenced(), 2)] {

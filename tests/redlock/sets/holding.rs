@@ -181,8 +181,8 @@ async fn extension_recreates_no_key_if_another_client_took_one() {
     assert_eq!(forgets.get("b").unwrap(), b"stranger");
     let sets = forgets.command(&["INFO", "commandstats"]).unwrap().text();
     let sets = sets.lines().find(|line| line.starts_with("cmdstat_set:"));
-    // Two SETs for the restart marker, three for the acquisition and one by the other client.
-    assert!(sets.unwrap().contains("calls=6,"), "{sets:?}");
+    // Three SETs for the restart marker, three for the acquisition and one by the other client.
+    assert!(sets.unwrap().contains("calls=7,"), "{sets:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,7 +7,7 @@ use quorumlock_masters::eventually;
 use tokio::time::sleep;
 use tracing::Level;
 
-/// Returns just before the first extension.
+/// Returns half a second before a check of the markers.
 async fn masters_with_leader(count: usize) -> InMemory {
     let masters = Redlock::builder().in_memory_paused(count).await.unwrap();
     tokio::spawn(Load::Leader.run(masters.handle()));
@@ -15,14 +15,13 @@ async fn masters_with_leader(count: usize) -> InMemory {
     masters
 }
 
-/// Stops the `stalling` masters during every third extension, as stalls of 1 s in every 3 would.
-/// The stalls in between are left out, because `recover` sends a request of its own.
+/// Stops the `stalling` masters for 1 s in every 3.
 async fn stall(masters: &InMemory, stalling: &[usize], seconds: u64) {
-    for _ in 0..seconds / 30 {
+    for _ in 0..seconds / 3 {
         stalling.iter().for_each(|master| masters.hang(*master));
         sleep(secs(1)).await;
         stalling.iter().for_each(|master| masters.recover(*master));
-        sleep(secs(29)).await;
+        sleep(secs(2)).await;
     }
 }
 
@@ -54,7 +53,7 @@ async fn finish(watch: &Watch, masters: &InMemory) -> Vec<Level> {
 async fn a_leader_warns_once_of_a_stalling_master_and_says_when_that_has_ended() {
     let watch = watch().await;
     let masters = masters_with_leader(3).await;
-    stall(&masters, &[1], 60).await;
+    stall(&masters, &[1], 45).await;
     assert!(erratic(&masters).is_empty());
     stall(&masters, &[1], 30).await;
     assert_eq!(erratic(&masters), [1]);

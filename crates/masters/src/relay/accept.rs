@@ -86,8 +86,9 @@ async fn connection(
         }
     };
     tokio::pin!(cut);
+    let address = *lock(&shared.target);
     let target = tokio::select! {
-        target = TcpStream::connect(shared.target) => target,
+        target = TcpStream::connect(address) => target,
         how = &mut cut => { close(&client, how); return },
     };
     let Ok(target) = target else {

@@ -79,6 +79,11 @@ impl Relay {
         })
     }
 
+    /// Forwards new connections to `target`, as when a name is moved. Open ones stay as they are.
+    pub fn move_to(&self, target: SocketAddr) {
+        *lock(&self.shared.target) = target;
+    }
+
     /// Sets the rule for traffic from the client.
     pub fn requests(&self, rule: Rule) {
         self.rules.send_modify(|rules| rules.requests = rule);

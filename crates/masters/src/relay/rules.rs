@@ -94,7 +94,7 @@ pub(super) struct ConnectionTable {
 /// What the thread of the relay and its handle share.
 #[derive(Debug)]
 pub(super) struct Shared {
-    pub(super) target: SocketAddr,
+    pub(super) target: Mutex<SocketAddr>,
     pub(super) log: Mutex<RequestLog>,
     pub(super) answers: Mutex<Answers>,
     pub(super) connections: Mutex<ConnectionTable>,
@@ -106,7 +106,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(target: SocketAddr) -> Self {
         Self {
-            target,
+            target: Mutex::new(target),
             log: Mutex::new(RequestLog::start()),
             answers: Mutex::default(),
             connections: Mutex::default(),
