@@ -229,14 +229,16 @@ fn services_under_the_shipped_acl_see_a_repair() {
 fn doctor_and_status_agree_with_the_client_on_reduced_servers() {
     for (missing, unwatched, locks) in [
         ("CONFIG", false, true),
-        ("INFO", true, true),
-        ("TIME", true, true),
+        ("INFO", false, true),
+        ("TIME", false, true),
+        ("INFO SCRIPT", true, true),
         ("PTTL", false, false),
+        ("EVAL", false, false),
     ] {
-        let fleet = Fleet::with(1, |_| {
-            Server::builder().args(["--rename-command", missing, ""])
-        })
-        .unwrap();
+        let renamed = missing
+            .split(' ')
+            .flat_map(|name| ["--rename-command", name, ""]);
+        let fleet = Fleet::with(1, |_| Server::builder().args(renamed.clone())).unwrap();
         let doctor = cli(&fleet, "doctor --json");
         assert_eq!(
             (doctor.out.contains("unwatched"), doctor.code() == 0),
@@ -245,7 +247,7 @@ fn doctor_and_status_agree_with_the_client_on_reduced_servers() {
         );
         if locks {
             cli(&fleet, "run k --fenced --no-wait -- true").expect(0);
-            cli(&fleet, "masters repair").expect(if unwatched { 69 } else { 0 });
+            cli(&fleet, "masters repair").expect(0);
             assert_eq!(
                 cli(&fleet, "status k").out.contains("unwatched"),
                 unwatched,

@@ -1,6 +1,6 @@
 //! Restart quarantine and fencing tokens, as seen by short-lived CLI processes.
 
-use crate::support::{WAIT_LIMIT, default_timeouts, on, output, run, words};
+use crate::support::{WAIT_LIMIT, default_timeouts, on, output, run, undeclared, words};
 use quorumlock_masters::{Fleet, eventually};
 
 fn memberships(fleet: &Fleet, options: &str) -> Vec<String> {
@@ -112,7 +112,7 @@ fn r25_a_different_max_ttl_is_refused_until_it_is_set() {
 /// Only the first acquisition fixes a new deployment's maximum TTL.
 #[test]
 fn r25_subcommands_that_acquire_nothing_record_no_max_ttl() {
-    let fleet = Fleet::start(3);
+    let fleet = undeclared(3);
     assert_eq!(memberships(&fleet, ""), ["undecided"; 3]);
     output(on(&fleet), words("release k --token t")).expect(76);
     output(on(&fleet), words("extend k --token t --ttl 9s")).expect(76);
@@ -182,7 +182,7 @@ fn r23_a_fenced_command_gets_its_number() {
 
 #[test]
 fn refused_ttl_records_no_maximum() {
-    let fleet = Fleet::start(1);
+    let fleet = undeclared(1);
     for command in ["run k --ttl 5m -- true", "acquire k --ttl 5m"] {
         let said = output(on(&fleet), words(command));
         assert!(said.expect(2).err.contains("--max-ttl"), "{said:?}");

@@ -121,31 +121,29 @@ pub(crate) fn output<A: AsRef<OsStr>>(
     Said::from(output)
 }
 
+/// Servers as a user starts them: nobody has said that they are new.
+pub(crate) fn undeclared(count: usize) -> Fleet {
+    Fleet::with(count, |_| {
+        quorumlock_masters::Server::builder().undeclared()
+    })
+    .unwrap()
+}
+
 /// The result of a finished command.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) status: ExitStatus,
     pub(crate) out: String,
-    /// Without the line of `treated_as_new`, which the first command of nearly every test prints.
     pub(crate) err: String,
-    /// Whether it said that it treats the masters as new.
-    pub(crate) treated_as_new: bool,
 }
 
 impl From<Output> for Said {
     fn from(output: Output) -> Self {
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        let err = text(output.stderr);
-        let is_notice = |line: &&str| {
-            line.starts_with("quorumlock: treating the masters as new")
-                && line.contains("--restarts strict")
-        };
-        let (notices, err): (String, String) = err.split_inclusive('\n').partition(is_notice);
         Said {
             status: output.status,
             out: text(output.stdout),
-            err,
-            treated_as_new: !notices.is_empty(),
+            err: text(output.stderr),
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::groups::{PREFIX, under_released_acls, with_prefix};
 use super::stored::MONTHLY;
 use super::{as_user, fleet_with_users, released};
-use crate::support::{Said, bare, output, run, words};
+use crate::support::{Said, bare, output, run, undeclared, words};
 use quorumlock_masters::{Cluster, Fleet, Group};
 use std::fs;
 use std::process::Command;
@@ -85,6 +85,31 @@ fn release_binary_and_this_one_exclude_each_other() {
         acquire(second(), &fleet, "written").expect(0);
         acquire(first(), &fleet, "written").expect(75);
         acquire(first(), &fleet, "written --shared").expect(75);
+    }
+}
+
+/// Each release goes on where the other has stopped, without a quarantine or a further jump.
+#[test]
+#[ignore = "long: release_binary"]
+fn release_binary_and_this_one_accept_each_others_first_markers() {
+    for (first, second) in BOTH_ORDERS {
+        let fleet = undeclared(3);
+        let token = |binary: Binary| {
+            let mut command = binary();
+            command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+            let line = "k --fenced --no-wait --json --timeout 10s";
+            let report = output(command, run(line, &["true"])).expect(0).report();
+            assert_eq!(report["fence_may_repeat"], false);
+            report["fence"].as_u64().unwrap()
+        };
+
+        let start = token(first);
+        let next = [token(second), token(first), token(second)];
+        assert!(
+            start < next[0] && next.is_sorted_by(|a, b| a < b),
+            "{start} {next:?}"
+        );
+        assert!(start > 1 || next == [2, 3, 4], "{next:?}");
     }
 }
 

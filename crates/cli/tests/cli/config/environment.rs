@@ -50,6 +50,7 @@ fn check_outcome(case: &Value, said: &Said, server: &Server) {
 
     let marker = server
         .get(MARKER)
+        .filter(|text| !text.is_empty())
         .map(|text| String::from_utf8(text).unwrap());
     let max_ttl = marker.map(|text| text.split(' ').nth(3).unwrap().parse().unwrap());
     assert_eq!(max_ttl, case["max_ttl"].as_u64(), "{case}");

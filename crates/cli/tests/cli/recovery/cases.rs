@@ -17,15 +17,17 @@ fn used(count: usize) -> (Fleet, Shell) {
 }
 
 #[test]
-fn emptied_masters_are_taken_for_new_with_a_line_that_names_strict_mode() {
-    let (fleet, shell) = used(3);
-    assert!(!shell.run("run b -- true").expect(0).treated_as_new);
+fn emptied_masters_repeat_no_token_and_no_job_while_no_client_runs() {
+    let fleet = Fleet::start(3);
+    let shell = Shell::new(fleet.urls()).with("MAX_TTL", "1h");
+    assert_eq!((shell.token("a"), shell.job("job")), ((1, false), Ran));
+
     restart_empty(&fleet);
-    let said = shell.run("run a --fenced --json -- true");
-    assert!(
-        said.expect(0).treated_as_new && said.report()["fence"] == 1,
-        "{said:?}"
-    );
+    shell.run("run b --no-wait -- true").expect(0);
+    assert!(matches!(shell.token("a"), (JUMPED.., false)));
+    assert_eq!(shell.job("job"), Refused);
+    shell.run("forget job").expect(0);
+    assert_eq!(shell.job("job"), Ran);
 }
 
 #[test]

@@ -1,13 +1,33 @@
-//! What an operator runs after all masters of strict clients have restarted empty.
+//! What an operator runs after all masters have restarted empty.
 
-use std::thread;
 use std::time::Duration;
 
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
 
 use super::Outcome::{Ran, Refused};
 use super::{JUMPED, Shell, restart_empty};
-use crate::support::WAIT_LIMIT;
+
+/// The holder's lock is lost, and it is detached, so it cannot object.
+#[test]
+fn commands_in_the_default_mode_give_strict_clients_no_second_holder() {
+    for count in [1, 3] {
+        let fleet = Fleet::start(count);
+        let careless = Shell::new(fleet.urls()).with("MAX_TTL", "1h");
+        let strict = careless.with("RESTARTS", "strict");
+        strict.run("masters admit").expect(0);
+        strict.run("acquire a --ttl 1h").expect(0);
+        restart_empty(&fleet);
+
+        for line in [
+            "masters repair",
+            "masters repair --accept-loss",
+            "forget job",
+        ] {
+            careless.run(line).expect(0);
+            strict.run("run a -n -- true").expect(69);
+        }
+    }
+}
 
 #[test]
 fn repair_and_forget_do_not_treat_emptied_masters_as_new() {
@@ -16,44 +36,12 @@ fn repair_and_forget_do_not_treat_emptied_masters_as_new() {
     let strict = careless.with("RESTARTS", "strict");
     strict.run("masters admit").expect(0);
     assert_eq!((strict.token("a"), strict.job("job")), ((1, false), Ran));
-    let lines = [
-        "masters repair --json",
-        "masters repair --accept-loss --restarts watchful --json",
-        "forget other --json",
-    ];
-    let usual = lines.map(|line| careless.run(line).expect(0).json());
-    restart_empty(&fleet);
-    for (line, usual) in lines.into_iter().zip(usual) {
-        let said = careless.with("MAX_TTL", "1h").run(line);
-        assert_eq!(fleet[0].command(&["DBSIZE"]).unwrap().as_int(), Some(0));
-        assert!(said.expect(0).err.contains("nothing was done"), "{said:?}");
-        assert_eq!(said.json(), usual);
-    }
-    careless.run("forget quorumlock:member").expect(2);
-    assert!(matches!(strict.token("a"), (JUMPED.., false)));
-    assert_eq!(strict.job("job"), Refused);
-}
 
-#[test]
-fn forget_admits_no_empty_master_that_returns_while_it_waits() {
-    let network = Network::start(1);
-    let (relay, shell) = (
-        &network.relays[0],
-        Shell::new(network.relay_urls()).with("MAX_TTL", "1h"),
-    );
-    relay.requests(Rule::Drop);
-    let waiting =
-        thread::spawn(move || shell.run("forget job --connect-timeout 500ms --timeout 500ms"));
-    assert!(quorumlock_masters::eventually(WAIT_LIMIT, || relay
-        .log_of("HELLO")
-        .len()
-        > 3));
-    relay.heal();
-    let said = waiting.join().unwrap();
-    assert!(said.expect(0).err.contains("nothing was done"), "{said:?}");
-    Shell::new(network.urls())
-        .run("run a -n --restarts strict --max-ttl 1h -- true")
-        .expect(69);
+    restart_empty(&fleet);
+    careless.run("masters repair").expect(0);
+    careless.run("forget other").expect(0);
+    assert!(matches!(strict.token("a"), (JUMPED.., false)));
+    assert_eq!([strict.job("job"), strict.job("other")], [Refused, Ran]);
 }
 
 #[test]
@@ -74,17 +62,19 @@ fn a_strict_repair_waits_for_empty_masters() {
 }
 
 #[test]
-fn a_repair_that_an_unwatched_master_must_fail_does_not_wait() {
+fn a_repair_that_a_forbidden_marker_must_fail_does_not_wait() {
     let fleet = Fleet::start(3);
     fleet[0]
-        .command(&["ACL", "SETUSER", "default", "-info"])
+        .command(&["ACL", "SETUSER", "default", "resetkeys", "~locks:*"])
         .unwrap();
     let said = Shell::new(fleet.urls()).run("masters repair --max-ttl 1h");
-    assert!(said.expect(69).err.contains("unwatched"), "{said:?}");
+    assert!(
+        said.expect(69).err.contains("~quorumlock:member"),
+        "{said:?}"
+    );
     assert!(!said.err.contains("waiting"), "{said:?}");
 }
 
-/// It connects twice, and two connect timeouts would take ten seconds.
 #[test]
 fn forget_keeps_its_time_limit_on_a_hung_master() {
     let network = Network::start(1);
