@@ -101,7 +101,11 @@ impl QuarantineCause {
         let history = &old.report.history;
 
         let stored = old.observation().marker;
-        let stored = stored.filter(|marker| marker.state == MarkerState::Member);
+        let stored = stored.filter(|marker| match marker.state {
+            MarkerState::Member => true,
+            MarkerState::Fresh => !old.is_group,
+            MarkerState::Seen => false,
+        });
         let mut members = stored.iter().chain(&remembered);
         let is_named = |marker: &Marker| report.run_id.is_some() && marker.run_id != RunId::HIDDEN;
         if members.any(|marker| is_named(marker) && !old.is_process_of(*marker)) {
@@ -234,7 +238,7 @@ mod tests {
         let member = Marker::parse(MEMBER.as_bytes()).ok();
         for (lines, stored, remembered, cause) in [
             ("uptime_in_seconds:5", "", None, Start),
-            ("uptime_in_seconds:5", "fresh b 0 60000", None, Start),
+            ("uptime_in_seconds:5", "seen b 0 60000", None, Start),
             ("uptime_in_seconds:5", "", member, MissingMarker),
             ("uptime_in_seconds:500", "", None, MissingMarker),
             ("cmdstat_flushall:calls=1,", MEMBER, member, Flush),

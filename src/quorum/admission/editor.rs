@@ -154,6 +154,14 @@ impl<R: Rules> MarkerEditor<R> {
             marker.run_id = "demoted".parse().ok()?;
         }
 
+        // External locks are granted during a roll call, and their clients may exit before its end.
+        // So on the only master, an earlier process's roll call shows a restart as its admission would.
+        let is_sole_server = self.config.masters == 1 && seen.group.is_none();
+        let is_inherited = marker.run_id != seen.server.run_id;
+        if is_sole_server && is_inherited && marker.state == MarkerState::Fresh {
+            marker.state = MarkerState::Member;
+        }
+
         // The machine knows only one of the accepted values.
         marker.max_ttl = self.config.max_ttl;
         Some(marker)

@@ -19,7 +19,8 @@
 //! | *fresh* | in a roll call | no |
 //! | *seen* | history unknown; can become *member* after T | no |
 //!
-//! A *fresh* or *seen* marker with another `run_id` counts as missing. The first rule that fits applies:
+//! A *fresh* or *seen* marker with another `run_id` counts as missing, except that *fresh* counts as
+//! *member* on a plain server that is the only master. The first rule that fits applies:
 //! 1. *member* with another `run_id`: quarantine it.
 //! 2. Missing, and another master is a member, or the handle objects to a roll call, or it is a
 //!    replicated group and the only master: quarantine it, keeping a *seen* timestamp.
