@@ -61,8 +61,9 @@ impl Builder {
         may_write: bool,
         earlier: Option<&Clearance>,
     ) -> Result<(Clearance, Vec<[String; 3]>), Error> {
-        let reading = RelayedReading::parse(replies, clock::now().minus(age))
+        let mut reading = RelayedReading::parse(replies, clock::now().minus(age))
             .map_err(|fault| Error::configuration(fault.to_string()))?;
+        reading.recognize(earlier);
         let editor = self.sole_editor(reading.max_ttl(earlier));
         Ok(reading.judge(
             editor,

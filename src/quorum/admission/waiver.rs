@@ -1,8 +1,8 @@
 //! Decides when a sole server may grant an *external* lock: one that the caller sets through its own
 //! connection, as Python's `compat` does.
 //!
-//! Admission decides, with one exception: like redis-py's lock, such a lock does not wait after a
-//! flush or an eviction, both called *erasures* here.
+//! Admission decides, with two exceptions: like redis-py's lock, such a lock waits neither for a roll
+//! call, nor after a flush or an eviction. These two are called *erasures* here.
 //!
 //! Suppose that the quarantine lasts 60 s, and a server starts at 0 s and is flushed at 20 s.
 //! Admission makes it wait until 80 s. External locks wait until 60 s, as they would without the
@@ -64,19 +64,63 @@ pub(crate) struct ErasureEvidence {
     pub(crate) recorded: Option<Moment>,
 }
 
+impl Marker {
+    /// The marker as external locks see it: for them, a roll call is an admission from its start.
+    pub(crate) fn as_granting(self) -> Self {
+        match self.state {
+            MarkerState::Fresh => Self {
+                state: MarkerState::Member,
+                by_roll_call: true,
+                ..self
+            },
+            MarkerState::Seen | MarkerState::Member => self,
+        }
+    }
+
+    /// Whether `stored` shows that this marker was lost, and that no quarantine or operator has
+    /// dealt with that.
+    pub(crate) fn was_lost(&self, stored: Option<Self>, quarantine: Duration) -> bool {
+        stored.is_none_or(|stored| {
+            let is_same = (stored.state, stored.since) == (self.state, self.since);
+            // A roll call's result is dated at least one quarantine before its start.
+            let is_its_result = self.state == MarkerState::Fresh
+                && stored.by_roll_call
+                && stored.since <= self.since.minus(quarantine);
+
+            let continues = stored.run_id == self.run_id && (is_same || is_its_result);
+            stored.is_open_to_objection() && !continues
+        })
+    }
+}
+
 impl Judgement {
     /// The marker that shows that `process` must not be treated as a new server.
     pub(crate) fn marker_to_remember(&self, process: &Process, now: Moment) -> Option<Marker> {
         let is_waiting = self.is_restart && self.from > now;
         // A process that never had a marker may have granted locks all the same.
-        let marker = self.marker.unwrap_or(Marker {
+        let mut marker = self.marker.unwrap_or(Marker {
             state: MarkerState::Member,
             run_id: self.process.run_id,
             since: ServerTime::LONG_AGO,
             max_ttl: Duration::ZERO,
             by_roll_call: false,
         });
-        (is_waiting || marker.run_id != process.run_id).then_some(marker)
+        if marker.run_id == RunId::HIDDEN {
+            marker.run_id = self.process.run_id;
+        }
+        (is_waiting || marker.run_id != process.run_id).then_some(marker.as_granting())
+    }
+
+    /// The marker of the roll call during which external locks were cleared, if they were.
+    pub(crate) fn roll_call(&self, now: Moment) -> Option<Marker> {
+        self.marker
+            .filter(|marker| marker.state == MarkerState::Fresh && self.from <= now)
+    }
+
+    /// Whether the process has lost the marker of this judgement, given the `stored` one.
+    pub(crate) fn has_lost_marker(&self, stored: Option<Marker>, quarantine: Duration) -> bool {
+        self.marker
+            .is_some_and(|marker| marker.was_lost(stored, quarantine))
     }
 
     /// Keeps the count of erasures while the marker stays: a disregarded one still explains the next.

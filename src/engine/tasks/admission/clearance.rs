@@ -84,7 +84,8 @@ impl AdmissionDriver {
                 }
 
                 if self.waives() && disregards_erasures(&fresh) {
-                    clearance.is_waived = seen.marker.is_none();
+                    let known = earlier.unwrap_or(own);
+                    clearance.is_waived = known.has_lost_marker(seen.marker, self.quarantine());
                 } else if fresh.stored[0] != old.stored[0] || seen.lineage_changed {
                     self.recheck_admission(MASTER);
                 }
@@ -111,6 +112,7 @@ impl AdmissionDriver {
         let is_waiting = judgement.is_restart && judgement.from > clock::now();
         clearance.is_misdirected = theirs != seen.marker && (theirs.is_some() || is_waiting);
         clearance.judgement = Some(judgement.following(earlier));
+        self.state.borrow_mut().cleared_roll_call = judgement.roll_call(clock::now());
         Ok(())
     }
 
@@ -121,7 +123,7 @@ impl AdmissionDriver {
         reading: &Snapshot,
         began: Moment,
     ) -> Judgement {
-        let quarantine = self.engine.core.settings.markers.config().quarantine();
+        let quarantine = self.quarantine();
         let key = FLUSH_KEY.as_bytes();
         if !self.may_set(MASTER, key).await {
             return waive(judgement, earlier, reading, None, quarantine, began).0;
@@ -131,18 +133,37 @@ impl AdmissionDriver {
         let recorded = reply.as_ref().ok().and_then(parse::text);
         let (waived, record) = waive(judgement, earlier, reading, recorded, quarantine, began);
         if let Some(record) = record {
-            let ttl = quarantine.as_millis().to_string();
-            let set = ask(&[b"SET", key, record.as_bytes(), b"PX", ttl.as_bytes()]);
-            // Without it, a new client only has less evidence.
-            drop(self.engine.query(MASTER, set).await);
+            self.write_flush_record(&record).await;
         }
         waived
+    }
+
+    /// Spares external locks the quarantine in `new`, if this handle has begun it only because an
+    /// erasure took one of its locks. On a young server, no other client could rule out a restart.
+    pub(super) async fn record_erasure(&self, new: &Snapshot) {
+        let is_erasure = self.waives() && self.state.borrow().objects_to_an_erasure(new);
+        if let Some(marker) = new.observation().marker
+            && is_erasure
+            && !marker.is_open_to_objection()
+            && self.may_set(MASTER, FLUSH_KEY.as_bytes()).await
+        {
+            let record = format!("{}0", subject_of(marker));
+            self.write_flush_record(&record).await;
+        }
+    }
+
+    async fn write_flush_record(&self, record: &str) {
+        let ttl = self.quarantine().as_millis().to_string();
+        let set = ["SET", FLUSH_KEY, record, "PX", &ttl].map(str::as_bytes);
+        // Without it, a new client only has less evidence.
+        drop(self.engine.query(MASTER, ask(&set)).await);
     }
 
     fn admitted(&self) -> Result<(Snapshot, Judgement), Fault> {
         let state = self.state.borrow();
         state.judgement().ok_or_else(|| {
             let refusal = self.engine.links().check_voter(MASTER, clock::now()).err();
+            let refusal = refusal.filter(|_| self.known() != Known::Unreadable);
             let fault = refusal.or(state.fault(MASTER));
             fault.unwrap_or(Fault::new(FaultKind::NotAdmitted))
         })
@@ -155,6 +176,10 @@ impl AdmissionDriver {
 
     fn known(&self) -> Known {
         self.state.borrow().machine.view(MASTER).known
+    }
+
+    fn quarantine(&self) -> Duration {
+        self.engine.core.settings.markers.config().quarantine()
     }
 
     fn waives(&self) -> bool {
@@ -170,19 +195,59 @@ impl State {
         self.memories[MASTER].lost_until = Some(Moment::MAX);
     }
 
-    /// Admission's latest reading and its judgement. External locks wait for no roll call.
+    /// Remembers a cleared roll call as a membership, if `snapshot` shows a loss before its end.
+    pub(super) fn follow_roll_call(&mut self, snapshot: &Snapshot) {
+        let Some(marker) = self.cleared_roll_call else {
+            return;
+        };
+        let stored = snapshot.observation().marker;
+        let quarantine = self.editor.config().quarantine();
+
+        if marker.was_lost(stored, quarantine) || !snapshot.is_process_of(marker) {
+            self.remembered[MASTER] = Some(marker.as_granting());
+            self.cleared_roll_call = None;
+        } else if stored != Some(marker) {
+            self.cleared_roll_call = None;
+        }
+    }
+
+    /// Whether the only master has lost a lock of this handle, but is the process that was voting.
+    fn objects_to_an_erasure(&self, reading: &Snapshot) -> bool {
+        let quarantine = self.editor.config().quarantine();
+        let was_voting = |before: Marker| {
+            reading.is_process_of(before)
+                && before.since.plus(quarantine) <= reading.report.facts.time
+        };
+
+        // An observer holds no lock, and a server with replication may have failed over.
+        let is_plain = self.masters.len() == 1 && !reading.is_group && !reading.report.replicated;
+        is_plain
+            && !self.is_observer
+            && self.memories[MASTER].lost_until.is_some()
+            && self.remembered[MASTER].is_some_and(was_voting)
+    }
+
+    /// Admission's latest reading and its judgement. Only in strict mode do external locks wait
+    /// because of a roll call.
     pub(super) fn judgement(&self) -> Option<(Snapshot, Judgement)> {
+        let config = self.editor.config();
         let from = match self.machine.view(MASTER).known {
             Known::Member(from) | Known::Seen(from) => from,
+            Known::Fresh(_) if config.policy == RestartPolicy::Strict => {
+                clock::now().plus(config.quarantine())
+            }
             Known::Fresh(_) => Moment::ZERO,
             _ => return None,
         };
+
+        // That wait is no evidence of a restart, and so no reason to object.
         let snapshot = self.snapshot(MASTER)?;
+        let marker = snapshot.observation().marker;
         let judgement = Judgement {
             process: snapshot.process(),
             from,
-            is_restart: true,
-            marker: snapshot.observation().marker,
+            is_restart: !marker.is_some_and(|marker| marker.as_granting().by_roll_call),
+            marker,
             erasures: 0,
         };
         Some((snapshot.clone(), judgement))
@@ -214,8 +279,7 @@ pub(super) fn waive(
     let now = clock::now();
 
     // A record counts only for the marker that it names.
-    let subject =
-        (judgement.marker).map(|marker| format!("{} {} ", marker.run_id, marker.since.as_millis()));
+    let subject = judgement.marker.map(subject_of);
     let recorded = record.and_then(|text| text.strip_prefix(subject.as_ref()?)?.parse().ok());
     let evidence = ErasureEvidence {
         marker_was_lost: matches!(
@@ -234,6 +298,11 @@ pub(super) fn waive(
     };
     let record = subject.map(|subject| format!("{subject}{}", end.as_millis()));
     (waived, record.filter(|_| is_news))
+}
+
+/// The start of a flush record about `marker`.
+fn subject_of(marker: Marker) -> String {
+    format!("{} {} ", marker.run_id, marker.since.as_millis())
 }
 
 /// An erasure counts only with replication, or once it is recorded.

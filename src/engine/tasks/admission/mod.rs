@@ -305,6 +305,7 @@ impl AdmissionDriver {
         if self.write_marker(master, &old, &new).await? {
             self.report_roll_call(master, &new);
             self.record_cause(master, &new).await;
+            self.record_erasure(&new).await;
             return Ok(new);
         }
 

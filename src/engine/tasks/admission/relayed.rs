@@ -11,7 +11,7 @@ use crate::master::{
     CAUSE_KEY, FLUSH_KEY, Fault, FaultKind, LINEAGE_KEY, QuarantineCause, ServerReport,
 };
 use crate::quorum::{
-    Judgement, MARKER_KEY, Marker, MarkerEditor, MarkerState, Moment, RestartPolicy,
+    Judgement, MARKER_KEY, Marker, MarkerEditor, MarkerState, Moment, RestartPolicy, RunId,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -45,6 +45,20 @@ impl<'a> RelayedReading<'a> {
             flush_record,
             began,
         })
+    }
+
+    /// Accepts the marker of a user without `INFO`, if the caller has judged this process before.
+    /// Otherwise only that user's script could show whose marker it is, and no caller relays that.
+    pub(crate) fn recognize(&mut self, earlier: Option<&Clearance>) {
+        let process = self.snapshot.process();
+        let judged = earlier.and_then(|earlier| earlier.judgement);
+        let marker = self.snapshot.observation().marker;
+
+        if judged.is_some_and(|judged| process.continues(&judged.process))
+            && marker.is_some_and(|marker| marker.run_id == RunId::HIDDEN)
+        {
+            self.snapshot.report.facts.run_id = RunId::HIDDEN;
+        }
     }
 
     /// The maximum TTL that the server records, or did before it lost its marker.
@@ -89,9 +103,13 @@ impl<'a> RelayedReading<'a> {
         // A process that was already allowed to grant has not restarted, so a missing marker means
         // a flush or an eviction. A new marker would only quarantine it for other clients.
         let was_cleared =
-            of_same_process.is_some_and(|judged| judged.marker.is_some() && judged.from <= now);
-        if waives && was_cleared && disregards_erasures(stored) && !stored.is_invalid() {
-            clearance.is_waived = marker.is_none();
+            of_same_process.filter(|judged| judged.marker.is_some() && judged.from <= now);
+        if let Some(cleared) = was_cleared
+            && waives
+            && disregards_erasures(stored)
+            && !stored.is_invalid()
+        {
+            clearance.is_waived = cleared.has_lost_marker(marker, config.quarantine());
             return (clearance, Vec::new());
         }
 
@@ -141,14 +159,13 @@ impl<'a> RelayedReading<'a> {
 
         // Give the machine what a connected handle would remember.
         if let Some(earlier) = earlier {
-            let remembered = earlier.marker_to_remember(&process, now).or(earlier.marker);
-            state.remembered[MASTER] = remembered.filter(|kept| kept.state == MarkerState::Member);
-            if let known @ Some(_) = earlier.marker_to_remember(&process, now) {
-                state.object(known.map(|kept| Marker {
-                    state: MarkerState::Member,
-                    ..kept
-                }));
+            let is_member = |kept: &Marker| kept.state == MarkerState::Member;
+            match earlier.marker_to_remember(&process, now).filter(is_member) {
+                known @ Some(_) => state.object(known),
+                None => state.remembered[MASTER] = earlier.marker.filter(is_member),
             }
+            state.cleared_roll_call = earlier.roll_call(now);
+
             // This shows a promotion even if the server has refused the record of the lineage.
             old.may_be_replaced = earlier.marker == marker && !process.continues(&earlier.process);
         }

@@ -32,6 +32,8 @@ pub(in crate::engine::tasks) struct State {
     pub(super) memories: Vec<Memory>,
     /// Whether the handle judges external locks, which a forbidden reading does not stop.
     pub(super) is_observer: bool,
+    /// The marker of an unfinished roll call, during which external locks were cleared.
+    pub(super) cleared_roll_call: Option<Marker>,
 }
 
 /// The evidence for an objection to a roll call, beside the remembered membership.
@@ -73,6 +75,7 @@ impl State {
             remembered: vec![None; config.masters],
             memories: vec![Memory::default(); config.masters],
             is_observer: false,
+            cleared_roll_call: None,
         }
     }
 
@@ -217,13 +220,12 @@ impl State {
         result: Result<Snapshot, Fault>,
         now: Moment,
     ) {
-        let result =
-            result.map_err(
-                |fault| match fault.is_unsupported() && !fault.forbids_lineage() {
-                    true => fault.of_marker(),
-                    false => fault,
-                },
-            );
+        // An observer's caller is not refused, and so needs no remedy.
+        let is_forbidden = |fault: &Fault| fault.is_unsupported() && !fault.forbids_lineage();
+        let result = result.map_err(|fault| match is_forbidden(&fault) && !self.is_observer {
+            true => fault.of_marker(),
+            false => fault,
+        });
 
         let invalid = InvalidMarker::Text;
         match &result {
@@ -231,6 +233,7 @@ impl State {
                 self.machine.handle_invalid_marker(master, invalid)
             }
             Ok(snapshot) => {
+                self.follow_roll_call(snapshot);
                 let seen = self.observe(master, snapshot);
                 let reading = Reading {
                     server: seen.server,
@@ -243,7 +246,9 @@ impl State {
             Err(fault) if fault.kind() == FaultKind::WrongType => {
                 self.machine.handle_invalid_marker(master, invalid)
             }
-            Err(fault) if fault.forbids_marker() => self.machine.handle_unreadable(master),
+            Err(fault) if fault.forbids_marker() || is_forbidden(fault) => {
+                self.machine.handle_unreadable(master)
+            }
             Err(_) => self.give_up(master),
         }
 

@@ -148,3 +148,48 @@ fn a_server_is_not_taken_for_new_after_a_restart() {
         assert_eq!(remembered, expected, "{earlier:?}");
     }
 }
+
+#[test]
+fn a_hidden_run_id_stands_for_the_judged_process() {
+    let earlier = Judgement {
+        marker: judgement("-", 0, 5, false).marker,
+        ..judgement("a", 0, 5, false)
+    };
+    let successor = judgement("b", 0, 0, false).process;
+
+    assert_eq!(earlier.marker_to_remember(&earlier.process, at(20)), None);
+    assert_eq!(
+        earlier.marker_to_remember(&successor, at(20)),
+        judgement("a", 0, 5, false).marker
+    );
+}
+
+#[test]
+fn a_marker_is_lost_unless_it_continues_or_was_dealt_with() {
+    const FRESH: &str = "fresh a 100000 60000";
+    const CALLED: &str = "member a 40000 060000";
+    let parse = |text: &str| Marker::parse(text.as_bytes()).ok();
+
+    #[rustfmt::skip]
+    let cases = [
+        ("a roll call goes on",          FRESH,  FRESH,                   false),
+        ("it has ended",                 FRESH,  CALLED,                  false),
+        ("an operator has ended it",     FRESH,  "member a 0 60000",      false),
+        ("a flush",                      FRESH,  "",                      true),
+        ("another roll call has begun",  FRESH,  "fresh a 100001 60000",  true),
+        ("that one has ended",           FRESH,  "member a 40001 060000", true),
+        ("on another process",           FRESH,  "member b 40000 060000", true),
+        ("a new maximum TTL",            CALLED, "member a 40000 090000", false),
+        ("a roll call after a flush",    CALLED, FRESH,                   true),
+        ("a quarantine after a flush",   CALLED, "member a 200000 60000", false),
+    ];
+    for (case, before, stored, is_lost) in cases {
+        let before = parse(before).unwrap();
+        let quarantine = Duration::from_secs(60);
+        assert_eq!(
+            before.was_lost(parse(stored), quarantine),
+            is_lost,
+            "{case}"
+        );
+    }
+}
