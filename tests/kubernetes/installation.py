@@ -89,6 +89,10 @@ class Installation:
         self.follow_manual("apply -k docker/kubernetes\n")
         self.wait_until_ready()
 
+    def admit(self, max_ttl):
+        """Says that the masters are new. The sidecars may have another maximum TTL than the clients."""
+        self.follow_manual("masters admit", {"masters admit": f"masters admit --max-ttl {max_ttl}"})
+
     def connect(self, max_ttl):
         self.follow_manual("--from-file=masters")
         return Client(self, self.secret("locks", "masters"), max_ttl)

@@ -26,6 +26,7 @@ def install(manifests, locks):
         manifests.set_image()
         manifests.set_max_ttl(of_sidecars or max_ttl)
         locks.apply_and_wait()
+        locks.admit(max_ttl)
 
         client = locks.connect(max_ttl)
         assert client.token("first") == 1
@@ -62,6 +63,7 @@ def test_an_upgrade_from_the_release_disturbs_no_client(manifests, locks):
     locks.wait_until_ready()
     before = locks.uids()
 
+    locks.admit(MAX_TTL)
     with observe(locks.connect(MAX_TTL)) as effects:
         manifests.use_working_tree()
         locks.apply(overlay)

@@ -33,6 +33,7 @@ def teams(manifests, locks):
     patch = json.dumps({"stringData": {"billing": "secret"}})
     locks.kubectl("patch", "secret", "locks-passwords", f"--patch={patch}")
     locks.apply_and_wait()
+    locks.admit(MAX_TTL)
 
     billing = Client(locks, master_list("billing", "secret"), MAX_TTL, prefix="billing:")
     teams = [locks.connect(MAX_TTL), billing]

@@ -24,6 +24,7 @@ def replace_stuck_pods(locks):
     assert locks.count_ready() == 0
     locks.follow_manual("kubectl delete pod -l")
     locks.wait_until_ready()
+    locks.admit(MAX_TTL)
     assert_new(locks.connect(MAX_TTL))
 
 
@@ -47,6 +48,7 @@ def test_a_late_third_pod_and_a_rollout_behind_two_dns_caches(manifests, locks):
 
     locks.use_nodes(*ZONES)
     locks.wait_for_rollout()
+    locks.admit(MAX_TTL)
     client = locks.connect(MAX_TTL)
     assert_new(client)
 
@@ -102,6 +104,7 @@ def test_one_node_from_installation_to_removal(manifests, locks):
     locks.use_nodes("node-1")
     manifests.set_grace_period(20)
     locks.follow_manual("kubernetes-one-node")
+    locks.admit(MAX_TTL)
     assert_new(locks.connect(MAX_TTL))
 
     locks.follow_manual("delete -k")
@@ -119,6 +122,7 @@ def test_the_overlay_for_one_node_replaces_a_stuck_installation(locks):
     locks.add_volumes(1)
     locks.create_passwords()
     locks.follow_manual("kubernetes-one-node")
+    locks.admit(MAX_TTL)
     assert_new(locks.connect(MAX_TTL))
 
 

@@ -5,7 +5,7 @@ import contextlib
 import pytest
 import redis
 
-from clients import Client, Effects, master_list, observe
+from clients import JUMPED, Client, Effects, master_list, observe
 from stateful_set import NAMES, StatefulSet
 from waiting import until
 
@@ -35,12 +35,19 @@ def masters(runtime, manifests, passwords):
 def deploy(runtime, manifests, masters):
     """Deploys with a maximum TTL, and returns a client."""
 
-    def deploy(max_ttl, **settings):
+    def deploy(max_ttl, admits=True, **settings):
         manifests.set_max_ttl(max_ttl)
         masters.deploy()
+        if admits:
+            admit(masters)
         return Client(runtime, urls_of("quorumlock"), max_ttl, **settings)
 
     return deploy
+
+
+def admit(masters):
+    admission = masters.pods["locks-0"].sidecar.execute("quorumlock", "masters", "admit")
+    assert admission.returncode == 0, admission.stderr
 
 
 def urls_of(user):
@@ -89,6 +96,17 @@ def test_a_rollout_disturbs_no_client(runtime, manifests, masters, deploy):
     assert effects == Effects()
     assert billing.token("first") == 2
     assert billing.job("due") == "ran"
+
+
+def test_masters_that_nobody_admits_vote_after_a_roll_call(masters, deploy):
+    client = deploy("4s", admits=False)
+    first = int(client.try_lock("first").stdout)
+    assert first > JUMPED
+    assert client.job("due") == "refused"
+
+    masters.replace("locks-2")
+    assert client.memberships() == ["member"] * 3
+    assert client.token("first") == first + 1
 
 
 def test_without_the_readiness_a_rollout_refuses_requests(manifests, masters, deploy):
@@ -183,11 +201,10 @@ def test_a_restarted_container_needs_another_repair(masters, deploy):
 
 @pytest.mark.wide
 def test_strict_clients_are_admitted_by_a_person(masters, deploy):
-    client = deploy("1h", restarts="strict")
+    client = deploy("1h", admits=False, restarts="strict")
     assert client.try_lock("first").returncode == 69
 
-    admission = masters.pods["locks-0"].sidecar.execute("quorumlock", "masters", "admit")
-    assert admission.returncode == 0, admission.stderr
+    admit(masters)
     assert client.token("first") == 1
 
 
