@@ -3,8 +3,7 @@
 use quorumlock::quorum::MAX_TTL;
 use std::time::Duration;
 
-const ARGUMENTS: [(&str, &str); 4] = [
-    ("`Restarts::Strict`", r#"restarts="strict""#),
+const ARGUMENTS: [(&str, &str); 3] = [
     ("`Restarts::Off`", r#"restarts="off""#),
     ("`Tls::authorities`", "tls_ca"),
     ("`Tls::identity`", "tls_cert and tls_key"),

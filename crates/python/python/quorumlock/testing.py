@@ -22,6 +22,9 @@ class InMemory(Redlock):
     It ignores the environment. Locks expire in real time, and a forked child gets empty masters.
     It takes an `AdvisoryKey` as PostgreSQL does, but also grants the options that only Redis has.
 
+    Its first lock does not wait, and at-most-once jobs run. Fencing tokens start at the clock, so a
+    database that several tests share accepts them.
+
     Args:
         masters: How many there are.
         max_ttl: As for `Redlock`; by default that of the replaced client.

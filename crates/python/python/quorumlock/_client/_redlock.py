@@ -43,6 +43,10 @@ class Redlock:
     Create one at module level and share it among threads, event loops and forked workers. It
     connects at its first use in each process.
 
+    New Redis servers look like emptied ones. Unless `quorumlock masters admit` has said that they
+    are new, their first lock takes 2 s, in which the holders of lost locks can object. So does the
+    first after a flush. That time does not count against `wait`.
+
     A pickled copy is a new client with the same settings, passwords and provider included.
 
     An omitted argument is read from the variable of the same name, such as `QUORUMLOCK_MASTERS`
@@ -62,7 +66,8 @@ class Redlock:
         max_ttl: The longest TTL; 60 s by default. A restarted master grants no lock for that long.
             All clients of the same masters must agree on it.
         next_max_ttl: The new value while `max_ttl` is being changed.
-        restarts: How restarted masters are detected.
+        restarts: How masters that may have lost their data are treated. "off" accepts a second
+            holder after such a loss, and needs no access to the key `quorumlock:member`.
         timeout: How long to wait for a reply; by default a tenth of the TTL, at most 1 s.
         connect_timeout: How long to wait for a connection; 1 s by default.
         connection_limit: The PostgreSQL connections that may hold or await locks in each process;
@@ -129,7 +134,8 @@ class Redlock:
         Args:
             ttl: How long the lock outlives a crash; 30 s by default. It does not limit the work.
             wait: How long to wait for the lock; unlimited by default, and 0 tries once.
-            fenced: Requests a fencing token, `Held.fence`.
+            fenced: Requests a fencing token, `Held.fence`. Store it in 64 bits, since tokens may
+                start at the clock.
             max_hold: Stops extending after this time, so that hung work loses the lock. That
                 takes up to one more TTL.
             min_validity: Rejects an acquisition that leaves no more than this.
@@ -146,6 +152,7 @@ class Redlock:
                 A duration, a `datetime.time`, or text such as "03:00".
             time_zone: The calendar's zone, such as "Europe/Berlin"; UTC by default.
             at_most_once: Records the period before the work, so that a failed job is not repeated.
+                Masters that may have lost this period's record refuse the job; see `forget`.
             reentrant: Lets a block or decorated call nest in another with this option, if both run
                 in the same task, or outside a task in the same greenlet or thread.
         """

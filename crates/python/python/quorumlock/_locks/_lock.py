@@ -240,7 +240,7 @@ class Lock(Generic[Fence]):
         for notice in guard.take_notices():
             log.warning("%s", notice)
         if guard.job_may_repeat():
-            log.warning("%r may have run in this period: masters are down or restarted", self)
+            log.warning("%r may have run in this period: masters are down, new or restarted", self)
         return Watch(guard, self._request, self._connection.health)
 
     def _require_no_block(self) -> None:
