@@ -58,7 +58,7 @@ def compare(url: str, name: str, theirs: Cycle) -> bool:
 
 def against_redis_py() -> bool:
     with (
-        servers.redis() as server,
+        servers.master() as server,
         at_distance(server.port, NEAR) as port,
         redis.Redis("127.0.0.1", port) as client,
     ):
@@ -99,7 +99,7 @@ def first_locks(timeout: int | None) -> bool:
     """Prints the round trips to a first lock, and returns whether they are within the limit."""
     # `compat` remembers a server by its address, so each client gets a proxy of its own.
     with (
-        servers.redis() as server,
+        servers.master() as server,
         at_distance(server.port, FAR) as first,
         at_distance(server.port, FAR) as second,
     ):

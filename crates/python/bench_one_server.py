@@ -163,7 +163,7 @@ def main() -> None:
 
     packages = {OURS: quorumlock} | {str(it): import_other(it) for it in arguments.others}
     missed = False
-    with servers.redis() as server, tempfile.TemporaryDirectory() as folder:
+    with servers.master() as server, tempfile.TemporaryDirectory() as folder:
         packages |= with_metrics(Path(folder))
         for row in ROWS:
             rounds = measure(row, server.url, packages)

@@ -104,7 +104,7 @@ def main() -> None:
         if name.startswith(("CELERY_", "QUORUMLOCK_", "PG")):
             del os.environ[name]
     with (
-        servers.masters(3) as masters,
+        servers.masters(3, declared=False) as masters,
         servers.postgres() as database,
         psycopg.connect(database, autocommit=True) as db,
         tempfile.TemporaryDirectory() as folder,

@@ -69,6 +69,13 @@ class Redis(NamedTuple):
     def url(self) -> str:
         return f"redis://127.0.0.1:{self.port}"
 
+    def declare_new(self) -> None:
+        """As `quorumlock masters start` does: no roll call, tokens from 1, and no job is refused."""
+        with socket.create_connection(("127.0.0.1", self.port)) as connection:
+            connection.sendall(b'SET quorumlock:member "" NX\r\n')
+            if (reply := connection.recv(256)) != b"+OK\r\n":
+                raise ChildProcessError(f"{self.url} was not declared new: {reply!r}")
+
 
 @contextlib.contextmanager
 def reserved_port() -> Iterator[int]:
@@ -94,9 +101,18 @@ def redis(*options: str, tls: bool = False, sentinel: str | None = None) -> Iter
 
 
 @contextlib.contextmanager
-def masters(count: int) -> Iterator[list[Redis]]:
+def master(*options: str) -> Iterator[Redis]:
+    """A server that is declared new. It must accept commands without a login."""
+    with redis(*options) as server:
+        server.declare_new()
+        yield server
+
+
+@contextlib.contextmanager
+def masters(count: int, *, declared: bool = True) -> Iterator[list[Redis]]:
+    start = master if declared else redis
     with contextlib.ExitStack() as stack:
-        yield [stack.enter_context(redis()) for _ in range(count)]
+        yield [stack.enter_context(start()) for _ in range(count)]
 
 
 @contextlib.contextmanager

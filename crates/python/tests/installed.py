@@ -14,7 +14,10 @@ package = Path(quorumlock.__file__).parent
 assert package.is_relative_to(sys.prefix)
 assert (package / "py.typed").exists()
 assert (package / "_native.pyi").exists()
-with servers.masters(3) as masters, quorumlock.Redlock(m.url for m in masters) as redlock:
+with (
+    servers.masters(3, declared=False) as masters,
+    quorumlock.Redlock(m.url for m in masters) as redlock,
+):
     urls = ",".join(master.url for master in masters)
 
     def run(command, *options):

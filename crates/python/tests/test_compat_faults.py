@@ -84,6 +84,11 @@ class Site:
         return True
 
 
+def is_roll_call(marker):
+    """Whether the marker begins one, or is the result of one."""
+    return marker.startswith("fresh") or marker.endswith(" 060000")
+
+
 def configured(begin, end):
     @contextlib.contextmanager
     def fault(site):
@@ -304,7 +309,7 @@ def test_new_process_notices_a_promotion_during_the_fault(site):
 def test_protection_returns_as_soon_as_the_acl_allows(site, rules):
     with acl(rules)(site):
         assert site.is_granted()
-    assert site.client.lock("app:k", timeout=50).acquire()
+    assert site.client.lock("app:k", timeout=50).acquire(blocking=False)
     site.restart()
     assert not site.is_granted()
 
@@ -344,7 +349,7 @@ def test_restart_does_not_quarantine_the_other_server(site):
     with other_server(site), redis.Redis("127.0.0.1", site.proxy.target) as other:
         site.mark(seconds_ago=5)
         assert not site.is_granted() and not site.is_granted(after=1)
-        assert other.get(MARKER).split()[2] == b"0"
+        assert is_roll_call(other.get(MARKER).decode())
 
 
 def test_waiter_ignores_the_holder_on_the_other_server(site):

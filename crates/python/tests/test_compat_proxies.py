@@ -19,7 +19,10 @@ PROXIES = {"own INFO": (1, "own"), "no INFO": (1, "error"), "sharded": (3, "envo
 
 @contextlib.contextmanager
 def behind(count, info):
-    with servers.masters(count) as shards, Router([s.port for s in shards], info) as router:
+    with (
+        servers.masters(count, declared=False) as shards,
+        Router([s.port for s in shards], info) as router,
+    ):
         with compat.Redis("127.0.0.1", router.port, protocol=2) as client:
             yield router, client
 

@@ -431,9 +431,9 @@ def test_holder_is_unknown_after_a_restart(server, keeps_data):
             lock.release()
 
 
-def test_treating_a_server_as_new_is_logged_once(server, caplog):
+def test_roll_call_is_logged_once_after_a_flush_but_not_on_a_new_server(server, caplog):
     with Redlock(server.url) as redlock:
-        for _ in range(2):
-            with redlock.lock("k"):
-                pass
-    assert caplog.text.count("strict mode") == 1
+        for count in (0, 1):
+            assert server.is_granted_natively(redlock) and server.is_granted_natively(redlock)
+            assert caplog.text.count("lost their restart markers") == count
+            flush(server.client)

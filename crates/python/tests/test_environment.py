@@ -19,7 +19,7 @@ def take_lock():
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: json.dumps(case["set"]))
 def test_the_package_reads_the_shared_variables(case, monkeypatch, tmp_path):
-    with servers.redis() as server:
+    with servers.master() as server:
         monkeypatch.chdir(tmp_path)
         Path("masters.txt").write_text(server.url)
         for name, value in {"MASTERS": "{url}", **case["set"]}.items():

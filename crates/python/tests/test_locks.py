@@ -111,7 +111,7 @@ def test_several_resources_have_their_own_fences():
 
 def test_fence_says_when_it_may_repeat(key, monkeypatch):
     monkeypatch.setenv("QUORUMLOCK_FENCE_JUMP", "off")
-    with servers.redis() as master, redis.Redis.from_url(master.url) as admin:
+    with servers.master() as master, redis.Redis.from_url(master.url) as admin:
         with Redlock(master.url, timeout=20) as client, client.lock(key, fenced=True) as held:
             assert not held.fence_may_repeat
 

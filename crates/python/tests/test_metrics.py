@@ -522,7 +522,7 @@ def test_compat_on_a_redis_py_client_counts_no_locks(program):
     redlock.close()
     print(acquired())
     """
-    with servers.redis() as master:
+    with servers.master() as master:
         child = program(
             PRELUDE + "    logging.disable()" + scenario, before=f"URL = {master.url!r}"
         )

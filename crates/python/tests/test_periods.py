@@ -188,7 +188,7 @@ def test_lock_lasts_until_the_record_even_if_the_exit_is_never_awaited():
         finally:
             os.kill(master.pid, signal.SIGCONT)
 
-    with servers.redis() as master, Redlock(master.url, timeout=20) as redlock:
+    with servers.master() as master, Redlock(master.url, timeout=20) as redlock:
         lock = redlock.lock("k", ttl=60, **TODAY)
         asyncio.run(finish(lock))
         with pytest.raises(AlreadyDone), lock:
@@ -196,7 +196,7 @@ def test_lock_lasts_until_the_record_even_if_the_exit_is_never_awaited():
 
 
 def test_failed_record_does_not_hide_a_loss(key):
-    with servers.redis() as master, redis.Redis.from_url(master.url) as admin:
+    with servers.master() as master, redis.Redis.from_url(master.url) as admin:
         with Redlock(master.url, timeout=20) as redlock, pytest.raises(LockLost):
             with redlock.lock(key, watchdog=False, **TODAY):
                 admin.delete(key)
@@ -293,7 +293,7 @@ def test_pause_during_the_period_check(program, key):
         paused.set()
 
     paused = threading.Event()
-    with servers.redis() as master, socket.create_server(("127.0.0.1", 0)) as listener:
+    with servers.master() as master, socket.create_server(("127.0.0.1", 0)) as listener:
         child = program(f"""
             import logging
             logging.disable()

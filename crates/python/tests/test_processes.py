@@ -143,7 +143,7 @@ def test_exit_ends_a_waiting_daemon_thread_quietly(program, fleet, key):
 
 
 def test_exit_does_not_wait_for_hung_masters(program):
-    with servers.redis() as master:
+    with servers.master() as master:
         code = f"""
             import logging
             logging.disable()
@@ -218,7 +218,7 @@ def test_blocked_signal_reaches_sigwait(program, urls):
 
 
 def test_default_sigpipe_and_a_master_that_keeps_disconnecting(program):
-    with servers.redis() as master:
+    with servers.master() as master:
         code = f"""
             import logging, redis, signal
             logging.disable()
@@ -260,7 +260,7 @@ def test_client_and_lock_in_a_process_pool(redlock, key):
 
 
 def test_pool_logs_in_for_each_pickled_client_but_once_for_an_imported_one(program, tmp_path):
-    with servers.redis() as master:
+    with servers.master() as master:
         (tmp_path / "jobs.py").write_text(f"""
 import quorumlock
 redlock = quorumlock.Redlock({master.url!r}, timeout=20, restarts="off")

@@ -140,7 +140,7 @@ def python_redis_lock(worker):
 
 @pytest.fixture(scope="module")
 def redis_url():
-    with servers.redis() as server:
+    with servers.master() as server:
         with quorumlock.Redlock(server.url) as redlock, redlock.lock("admit the master"):
             yield server.url
 

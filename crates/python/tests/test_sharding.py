@@ -26,7 +26,10 @@ each_info = pytest.mark.parametrize("info", PROXIES)
 @contextlib.contextmanager
 def proxy(info, count=3):
     answers, *rules = info.split()
-    with servers.masters(count) as shards, Router([s.port for s in shards], answers) as router:
+    with (
+        servers.masters(count, declared=False) as shards,
+        Router([s.port for s in shards], answers) as router,
+    ):
         for shard in shards:
             with redis.Redis(port=shard.port) as direct:
                 direct.execute_command("ACL SETUSER default", *rules)

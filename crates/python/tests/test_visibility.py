@@ -154,10 +154,8 @@ def test_statistics_count_losses(memory):
     assert memory.stats().lost == 1
 
 
-def test_hints_name_settings_as_arguments(key, logged):
-    with servers.masters(1) as (master,):
-        with Redlock(master.url) as first, first.lock(key):
-            logged("none has a restart marker", 'restarts="strict"')
+def test_hints_name_settings_as_arguments(key):
+    with servers.redis() as master:
         with redis.Redis.from_url(master.url) as client:
             client.set("quorumlock:member", "member an-earlier-process 0 60000")
         with Redlock(master.url) as later, pytest.raises(quorumlock.NoQuorum) as raised:
