@@ -70,7 +70,7 @@ class Redis(NamedTuple):
         return f"redis://127.0.0.1:{self.port}"
 
     def declare_new(self) -> None:
-        """As `quorumlock masters start` does: no roll call, tokens from 1, and no job is refused."""
+        """As `quorumlock masters start` does: no roll call, tokens from 1, no refused job."""
         with socket.create_connection(("127.0.0.1", self.port)) as connection:
             connection.sendall(b'SET quorumlock:member "" NX\r\n')
             if (reply := connection.recv(256)) != b"+OK\r\n":

@@ -90,7 +90,7 @@ class Installation:
         self.wait_until_ready()
 
     def admit(self, max_ttl):
-        """Says that the masters are new. The sidecars may have another maximum TTL than the clients."""
+        """Says that the masters are new. The clients' maximum TTL may not be the sidecars'."""
         self.follow_manual("masters admit", {"masters admit": f"masters admit --max-ttl {max_ttl}"})
 
     def connect(self, max_ttl):
