@@ -1,11 +1,11 @@
 //! Set-ups that look like a loss of data, but lose no lock. None fails, and none is quarantined.
 
 use super::{command, flush, marker, ms, next_token, ordinary, secs, undeclared};
-use crate::fixture::{GENEROUS, builder_for, connect_with, within};
+use crate::fixture::{GENEROUS, builder_for, connect_all_with, connect_with, within};
 use crate::support::await_admission;
 use futures_util::future::join_all;
 use quorumlock::{Lock, Membership, Period, PeriodState, Redlock, Verdict};
-use quorumlock_masters::{Fleet, Stopwatch};
+use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
 use std::time::{Duration, SystemTime};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,6 +43,17 @@ async fn a_roll_call_does_not_count_against_a_wait() {
     for result in join_all((0..3).map(task)).await {
         result.unwrap();
     }
+}
+
+/// Four round trips pass before the roll call begins, and the wait has time for fewer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_that_ends_before_the_roll_call_has_begun_waits_for_it_too() {
+    let network = Network::start(1);
+    let redlock = connect_all_with(builder_for(network.relay_urls())).await;
+
+    flush(&network);
+    network.answers(Rule::Delay(ms(400)));
+    drop(redlock.lock("a").wait(ms(1_300)).acquire().await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
