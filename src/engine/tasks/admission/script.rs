@@ -70,6 +70,11 @@ impl AdmissionDriver {
             true => has_recorded,
             false => self.is_loaded(master, known.as_deref()).await?,
         };
+        if has_recorded.or(has_known).is_none() && snapshot.report.run_id.is_none() {
+            // Only its refusal matters, which a read-only handle would otherwise never meet.
+            self.is_loaded(master, Some(&[b'0'; 40])).await?;
+        }
+
         let recorded = recorded.filter(|_| has_recorded == Some(true));
         let mut loaded = recorded.or(known.filter(|_| has_known == Some(true)));
 
