@@ -274,7 +274,7 @@ impl Supervisor {
         let own = &socket.connected.identity;
         let Some(first) = own
             .replicas
-            .filter(|_| engine.group(self.master).follows_name())
+            .filter(|_| engine.group(self.master).follows_name() && !own.may_be_proxy)
         else {
             return std::future::pending().await;
         };
