@@ -34,6 +34,7 @@ async fn conformance_in_another_database() {
     on_all(|flavour| async move {
         let fixture = Fixture::servers(&flavour, 3)
             .with_urls("database 3", |server| format!("{}/3", server.url()))
+            .with_command(&["MOVE", "quorumlock:member", "3"])
             .with_command(&["SELECT", "3"]);
         steps::run(&fixture).await;
         for server in fixture.fleet().iter() {

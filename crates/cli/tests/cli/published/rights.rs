@@ -62,7 +62,7 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
     ("+del", Release),
     ("+pttl", ReadStatus),
     ("+pexpire", Extend),
-    ("+eval", Release),
+    ("+eval", Acquire),
     ("+incr", Fence),
     ("+info", DetectRestarts),
     ("+time", Operation::OncePer),
@@ -70,7 +70,7 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
     ("+subscribe", Subscribe),
     ("+unsubscribe", Unsubscribe),
     ("~locks:*", Acquire),
-    ("~quorumlock:member", DetectRestarts),
+    ("~quorumlock:member", Acquire),
     ("~quorumlock:fence:locks:*", Fence),
     (
         "~quorumlock:fence:quorumlock:locks:*",
