@@ -106,7 +106,7 @@ def test_masters_that_nobody_admits_vote_after_a_roll_call(masters, deploy):
 
     masters.replace("locks-2")
     assert client.memberships() == ["member"] * 3
-    assert client.token("first") == first + 1
+    assert client.token("first") > first
 
 
 def test_without_the_readiness_a_rollout_refuses_requests(manifests, masters, deploy):

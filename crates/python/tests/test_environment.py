@@ -36,4 +36,4 @@ def test_the_package_reads_the_shared_variables(case, monkeypatch, tmp_path):
         client = redis.Redis.from_url(server.url)
         assert client.exists(f"quorumlock:fence:{case['key']}")
         marker = client.get("quorumlock:member")
-        assert (marker and int(marker.split()[3])) == case["max_ttl"]
+        assert (int(marker.split()[3]) if marker else None) == case["max_ttl"]

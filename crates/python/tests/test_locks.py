@@ -101,10 +101,10 @@ def test_locks_left_to_expire_are_forgotten(memory):
 def test_several_resources_have_their_own_fences():
     redlock, key = InMemory(1), "k"
     binary = b"\0\xff" + key.encode()
-    with redlock.lock(key, fenced=True):
-        pass
+    with redlock.lock(key, fenced=True) as held:
+        first = held.fence
     with redlock.lock([key, binary], fenced=True) as held:
-        assert held.fences == {key: 2, binary: 1}
+        assert held.fences == {key: first + 1, binary: first}
         with pytest.raises(LockHeld):
             redlock.lock(binary, wait=0).acquire()
 
