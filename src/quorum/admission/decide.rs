@@ -31,11 +31,14 @@ impl<R: Rules> Admission<R> {
         }
     }
 
-    /// Rereads every connected master once a marker was found missing.
+    /// Rereads every connected master once a marker was found missing, and every member once one
+    /// was found *fresh*.
     fn reread(&self, view: &View) -> Option<Write> {
-        let needed = R::SECOND_READING
-            && view.needs_read()
-            && self.masters.iter().any(|other| other.view.is_missing());
+        let casts_doubt = |other: &View| match other.known {
+            Known::Fresh(_) => view.is_stale_member(),
+            _ => other.is_missing() && view.needs_read(),
+        };
+        let needed = R::SECOND_READING && self.masters.iter().any(|m| casts_doubt(&m.view));
         needed.then_some(Write::Look)
     }
 
@@ -89,11 +92,14 @@ impl<R: Rules> Admission<R> {
     /// Whether *fresh* masters can become members.
     ///
     /// A quorum of *fresh* masters would be safe. But after a commit the deployment is no longer
-    /// new, so any master not yet claimed would be quarantined.
+    /// new, so any master not yet claimed would be quarantined. That includes a member that may have
+    /// been flushed since it was read.
     fn may_commit(&self, now: Moment) -> bool {
         let has_missing = || self.masters.iter().any(|master| master.view.is_missing());
         let is_claiming = self.is_new() && has_missing();
-        self.is_settled(now) && !self.has_aged_seen(now) && !is_claiming
+        let is_rereading =
+            R::SECOND_READING && self.masters.iter().any(|m| m.view.is_stale_member());
+        self.is_settled(now) && !self.has_aged_seen(now) && !is_claiming && !is_rereading
     }
 
     /// Whether only the end of a roll call is missing for a quorum. Requests then wait for it.

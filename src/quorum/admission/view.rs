@@ -144,6 +144,11 @@ impl View {
         }
     }
 
+    /// Whether it was a member in a reading from before the latest connect.
+    pub(super) fn is_stale_member(&self) -> bool {
+        matches!(self.known, Known::Member(_)) && !self.current
+    }
+
     /// When the waiting period of its marker ends.
     pub(super) fn due(&self) -> Option<Moment> {
         match self.known {

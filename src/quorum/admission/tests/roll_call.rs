@@ -185,3 +185,23 @@ fn requests_wait_only_for_a_roll_call_that_can_give_a_quorum() {
         );
     }
 }
+
+#[test]
+fn no_commit_relies_on_a_member_that_was_read_before_the_flush() {
+    let markers = vec![Some(member("now", ServerTime::ZERO)); 3];
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
+    fixture.settle(NOW);
+
+    // All masters are flushed. Another client claims one of them, and exits.
+    for (_, marker) in &mut fixture.servers {
+        *marker = None;
+    }
+    fixture.servers[1].1 = Some(claimed(ago(ROLL_CALL)));
+
+    fixture.admission.handle_connected(1);
+    let written = fixture.settle(NOW);
+    assert!(written.starts_with(&[(0, Write::Claim)]), "{written:?}");
+
+    let (end, _) = fixture.end_roll_call();
+    assert_eq!(fixture.votes(end), [0, 1, 2]);
+}
