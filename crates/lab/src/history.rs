@@ -166,7 +166,7 @@ pub enum Effect {
     /// The request was denied because of another attempt's key or counter value.
     Foreign,
     /// There was no key. For [`RequestKind::Admit`]: the master had lost its marker, and the client
-    /// claimed it for a new deployment.
+    /// admitted it after a roll call.
     Missing,
     /// The request extended or deleted the key of this other attempt.
     ToAnother(TokenId),

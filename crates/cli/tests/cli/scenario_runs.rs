@@ -102,11 +102,11 @@ fn full_output_has_every_message_in_the_terms_of_the_trace() {
 }
 
 #[test]
-fn only_a_client_that_never_used_the_masters_takes_them_for_new() {
+fn emptied_masters_pass_for_new_only_if_no_client_objects() {
     for (changes, is_misled) in [
         ("b.connect=0s", false),
-        // By then a has reconnected, and has quarantined the masters for everyone.
-        ("b.connect=200ms", false),
+        // Without the cut, a reconnects during the roll call.
+        ("fault.2=none", false),
         ("restarts=strict", false),
         ("persistence=always", false),
         ("b.start=100ms", true),

@@ -59,13 +59,14 @@ fn unfenced_redlock_survives_only_network_faults_and_client_crashes() {
 #[test]
 #[ignore = "slow"]
 fn the_restart_row_names_the_new_deployment_and_each_remedy_turns_it() {
-    let found = search(UNPAUSED, 1);
+    let outlasts_roll_call = format!("{UNPAUSED} --set ttl=10s");
+    let found = search(&outlasts_roll_call, 1);
     let description = row(&found, "restart")["description"].as_str().unwrap();
     for words in ["b first connects at", "b took them for a new deployment"] {
         assert!(description.contains(words), "{description}");
     }
-    for remedy in ["restarts=strict", "persistence=always"] {
-        let found = search(&format!("{UNPAUSED} --set {remedy}"), 1);
+    for remedy in ["restarts=strict", "persistence=always", "ttl=1s"] {
+        let found = search(&format!("{outlasts_roll_call} --set {remedy}"), 1);
         assert_eq!(row(&found, "restart")["verdict"], "upheld", "{found}");
     }
 }
@@ -75,7 +76,7 @@ fn a_red_row_answers_for_the_lock_and_the_payment_and_is_saved_under_its_own_tit
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("found.toml");
     let said = study(&format!(
-        "search payment-fenced --seeds 12 --save {}",
+        "search payment-fenced --set ttl=10s --set pause=20s --seeds 12 --save {}",
         file.display()
     ));
     let answers = said

@@ -30,7 +30,7 @@ pub(crate) fn quarantines(history: &History, results: &[AdmissionResult]) -> Vec
         let master = result.master;
         let until = match result.eligibility {
             Eligibility::QuarantinedUntil(until) => until,
-            Eligibility::Undecided => {
+            Eligibility::Undecided | Eligibility::InRollCallUntil(_) => {
                 first_doubts.entry(master).or_insert(result.event);
                 continue;
             }
@@ -63,7 +63,7 @@ impl Narrator<'_> {
 
         let result = match self.events(bundle).find_map(Event::misled_client) {
             Some(_) => {
-                ". It finds no sign of earlier use and assumes a new deployment, which needs no quarantine"
+                ". Nobody has objected to the roll call, so it assumes a new deployment, which needs no quarantine"
                     .to_owned()
             }
             None => self.eligibility(bundle, &asked),
@@ -86,10 +86,15 @@ impl Narrator<'_> {
             .collect();
 
         let (mut quarantined, mut undecided) = (BTreeMap::new(), Vec::new());
+        let mut roll_calls = Vec::new();
         for (master, eligibility) in &latest {
             match eligibility {
                 Eligibility::QuarantinedUntil(end) => _ = quarantined.insert(*master, *end),
                 Eligibility::Undecided => undecided.push(*master),
+                Eligibility::InRollCallUntil(end) => {
+                    undecided.push(*master);
+                    roll_calls.push(*end);
+                }
                 Eligibility::MayVote => {}
             }
         }
@@ -107,7 +112,12 @@ impl Narrator<'_> {
         }
 
         if asked.iter().all(|master| undecided.contains(master)) {
-            ": not yet".to_owned()
+            match describe_end(roll_calls.into_iter()) {
+                Some(end) => {
+                    format!(": not yet, since a roll call waits for objections until {end}")
+                }
+                None => ": not yet".to_owned(),
+            }
         } else if !undecided.is_empty() {
             format!(": {} may not yet", self.masters(undecided))
         } else if asked.iter().all(|master| latest.contains_key(master)) {
@@ -118,7 +128,7 @@ impl Narrator<'_> {
     }
 }
 
-/// When the quarantines with these ends are over, or `None` if there is none.
+/// When the waits with these ends are over, or `None` if there is none.
 fn describe_end(ends: impl Iterator<Item = Time> + Clone) -> Option<String> {
     let (first, last) = (moment(ends.clone().min()?), moment(ends.max()?));
     Some(match first == last {

@@ -320,8 +320,8 @@ impl Narrator<'_> {
 pub(crate) fn skipped_quarantine(events: &[Event]) -> Option<String> {
     let a = client(events.iter().find_map(Event::misled_client)?);
     Some(format!(
-        "Having never used the emptied masters, {a} took them for a new deployment, \
-         which only a strict quarantine delays"
+        "No client objected to the roll call of the emptied masters, so {a} took them for a new \
+         deployment"
     ))
 }
 

@@ -27,6 +27,8 @@ pub(crate) struct Memory {
     counter: Option<Fence>,
     /// The admission marker, by which clients detect a restart or failover.
     marker: Option<Marker>,
+    /// Whether it has the blank marker with which `masters start` declares a server new.
+    is_declared_new: bool,
     /// The replication ID at the last reading of the marker.
     replication_id: u16,
 }
@@ -98,6 +100,7 @@ impl Master {
         };
         let counter = setting.counters[slot];
         master.memory.counter = Fence::new(counter.into());
+        master.memory.is_declared_new = setting.is_new;
         if !setting.is_new {
             master.memory.marker = Some(Marker {
                 state: MarkerState::Member,
@@ -306,20 +309,30 @@ impl Master {
             && marker.run_id == server.run_id
         {
             (marker.state, marker.since) = (MarkerState::Member, server.time);
+            marker.by_roll_call = false;
         }
+
         let (order, stored) = (request.order, self.memory.marker);
-        self.memory.marker = match request.witnessed {
-            None => order.result_under::<R::Admission>(stored, &server),
-            witnessed => MarkerEditor::<R::Admission>::new(request.config, None)
-                .edit(0, order, &Observation::new(server, stored), &[witnessed])
-                .or(stored),
+        let mut seen = Observation::new(server, stored);
+        seen.is_declared_new = self.memory.is_declared_new;
+        let marker = if request.witnessed.is_some() || order.write == Write::Claim {
+            let editor = MarkerEditor::<R::Admission>::new(request.config, None);
+            editor
+                .edit(0, order, &seen, &[request.witnessed])
+                .or(stored)
+        } else {
+            order.result_under::<R::Admission>(stored, &server)
         };
-        let state = self.memory.marker.map(|marker| marker.state);
-        self.was_member |= state == Some(MarkerState::Member);
-        let effect = match (order.write, state) {
-            (Write::Claim, Some(MarkerState::Fresh)) if self.was_member => Effect::Missing,
-            _ => Effect::Yes,
+
+        let by_roll_call = |marker: Option<Marker>| marker.is_some_and(|it| it.by_roll_call);
+        let ends_roll_call = by_roll_call(marker) && !by_roll_call(stored);
+        let effect = match ends_roll_call && self.was_member {
+            true => Effect::Missing,
+            false => Effect::Yes,
         };
+        self.memory.marker = marker;
+        self.memory.is_declared_new &= marker.is_none();
+        self.was_member |= marker.is_some_and(|marker| marker.state == MarkerState::Member);
         (Reply::Marker(Box::new(self.reading(now))), effect)
     }
 

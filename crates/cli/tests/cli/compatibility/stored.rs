@@ -300,7 +300,9 @@ fn scenario_files_keep_their_settings_and_verdicts() {
     assert!(files.len() > 30);
     for path in files.into_iter().map(|file| file.unwrap().path()) {
         let study = |verb| output(bare(), ["study", verb, path.to_str().unwrap()]);
-        study("run").expect(0);
+        // This file expects two holders, which the roll call prevents.
+        let is_corrected = path.ends_with("0.1.3/scenarios/restart-of-all.toml");
+        study("run").expect(i32::from(is_corrected));
         let released = fs::read_to_string(&path).unwrap();
         let lost = lost_settings(&released, &study("export").expect(0).out);
         assert!(lost.is_empty(), "{}: {lost:?}", path.display());

@@ -43,7 +43,7 @@ fn the_playground_works_out_which_kinds_of_fault_break_a_lock() {
     for (kind, verdict) in [
         ("network", "upheld"),
         ("client-crash", "upheld"),
-        ("restart", "broken"),
+        ("restart", "upheld"),
         ("pause", "broken"),
         ("clock-jump", "broken"),
     ] {
@@ -70,9 +70,10 @@ fn the_playground_works_out_which_kinds_of_fault_break_a_lock() {
     assert_eq!(page.get("#found", "innerText"), "");
     search(&mut page);
     assert_eq!(page.get("[data-kind=pause]", "className"), "upheld");
-    for row in ["[data-kind=restart]", "[data-kind=clock-jump]"] {
-        page.shows(row, "Two holders: yes. Charged twice: not found.");
-    }
+    page.shows(
+        "[data-kind=clock-jump]",
+        "Two holders: yes. Charged twice: not found.",
+    );
     page.photograph("fenced");
 }
 
@@ -81,7 +82,8 @@ fn the_playground_works_out_which_kinds_of_fault_break_a_lock() {
 fn the_playground_works_on_a_phone_from_the_restart_row_to_its_remedies() {
     let (_server, url) = serve();
     let mut page = Page(Browser::start(&browser::find().unwrap()));
-    page.0.visit(&url, PHONE);
+    // Only a lock that outlasts the roll call can get a second holder from a restart.
+    page.0.visit(&format!("{url}#set=ttl=10s"), PHONE);
     search(&mut page);
     page.drag("[data-kind=restart] a", 0.5, 0.0);
     page.waits_for("h1", "Counterexample: a restart");

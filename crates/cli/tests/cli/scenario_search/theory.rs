@@ -51,13 +51,14 @@ const STYLES: [&str; 5] = [
     "try-once=on watchdog=off",
     "b.connect=5s",
     "try-once=on a.connect=3s a.start=4s b.connect=9s b.start=10s work=1ms",
-    "try-once=on ttl=10s min-latency=5ms max-latency=10ms",
+    "try-once=on min-latency=5ms max-latency=10ms",
     "try-once=off",
 ];
 
 /// Describes the rows that contradict the theory, within the first twelve variations.
 fn contradictions((design, harms): (&str, [Harm; 5]), masters: u8, style: &str) -> Vec<String> {
-    let changes = format!("masters={masters} {style} {design}").replace(' ', " --set ");
+    // A lock that ends within a roll call would survive any restart.
+    let changes = format!("masters={masters} ttl=10s {style} {design}").replace(' ', " --set ");
     let line = format!("search {UNPAUSED} --set {changes} --seeds 12");
     let found = study(&format!("{line} --json")).json();
     let check = |(kind, expected)| {

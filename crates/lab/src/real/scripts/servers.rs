@@ -8,6 +8,9 @@ use crate::real::RunError;
 use crate::real::protocol::Step;
 use crate::real::testbed::Testbed;
 
+/// In the scenarios `restart-of-all…`, the faults that keep `a` from objecting to the roll call.
+const CUTS_OF_A: &[u8] = &[3, 4, 5];
+
 /// Restarts masters while `a` holds the lock, one batch after another, and then starts `b`.
 ///
 /// `a` reconnects only after that. If it noticed its loss first, `b` would have no holder to contend with.
@@ -73,17 +76,27 @@ pub(super) const SCRIPTS: &[Script] = &[
                 // A handle that saw the restart would quarantine the masters, so `b` is a new process.
                 testbed.killed.insert(B);
                 testbed.clients[usize::from(B)].kill();
+                testbed.inject(CUTS_OF_A)?;
                 testbed.restart(&[0, 1, 2])?;
                 testbed.restart_killed_clients()?;
                 testbed.run_to(B, Step::Works)?;
-                testbed.finish_one(B)
+                testbed.finish_one(B)?;
+                testbed.clear_faults(CUTS_OF_A)
             })
         },
     },
     Script {
         name: "restart-of-all-strict",
         ttl: MEDIUM,
-        steps: |testbed| b_asks_after_restarts(testbed, &[&[0, 1, 2]]),
+        steps: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            testbed.inject(CUTS_OF_A)?;
+            testbed.restart(&[0, 1, 2])?;
+
+            testbed.run(B);
+            testbed.clear_faults(CUTS_OF_A)?;
+            testbed.finish()
+        },
     },
     Script {
         name: "two-lost-with-healing",

@@ -37,6 +37,7 @@ pub(crate) struct AdmissionResult {
 pub(crate) enum Eligibility {
     MayVote,
     QuarantinedUntil(Time),
+    InRollCallUntil(Time),
     Undecided,
 }
 
@@ -48,8 +49,13 @@ impl<R: Rules> Client<R> {
             return;
         };
 
-        let eligibility = match self.masters.admission.verdict(slot, now) {
+        let admission = &self.masters.admission;
+        let is_fresh = matches!(admission.view(slot).known, Known::Fresh(_));
+        let eligibility = match admission.verdict(slot, now) {
             Verdict::Counts | Verdict::Unwatched => Eligibility::MayVote,
+            Verdict::Undecided { until: Some(end) } if is_fresh => {
+                Eligibility::InRollCallUntil(self.clock.when(end.as_nanos()))
+            }
             // A master with an unknown past waits out the same period.
             Verdict::QuarantinedUntil(end) | Verdict::Undecided { until: Some(end) } => {
                 Eligibility::QuarantinedUntil(self.clock.when(end.as_nanos()))
@@ -158,6 +164,11 @@ impl<R: Rules> Masters<R> {
     pub(super) fn is_ready(&self, masters: usize, now: Moment) -> bool {
         let is_idle = !self.is_due && self.asked_until.iter().all(Option::is_none);
         self.tried.len() == masters && is_idle || !self.votes(now).is_empty()
+    }
+
+    /// Whether only the end of a roll call is missing for a quorum.
+    pub(super) fn awaits_roll_call(&self, now: Moment) -> bool {
+        self.admission.awaits_roll_call(now)
     }
 
     /// The masters whose fencing counters still need restoring, with their admission times. A time

@@ -349,6 +349,8 @@ impl<R: Rules> Client<R> {
             Stage::Resting(until) if now < until => (stage, Some(until)),
             Stage::Resting(_) => (self.next_job(env, now), None),
             Stage::Finished => (stage, Some(Moment::MAX)),
+            // As in the library, no request fails because of a roll call alone.
+            Stage::Readying(_) if self.masters.awaits_roll_call(now) => (stage, Some(Moment::MAX)),
             Stage::Readying(until)
                 if now < until && !self.masters.is_ready(self.config.masters, now) =>
             {
