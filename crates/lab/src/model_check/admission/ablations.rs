@@ -4,7 +4,7 @@
 //! For a new deployment a client *claims* the masters and then *commits* them, which makes them
 //! *members* that may vote. A master whose past is unknown is marked *seen*.
 
-use super::claims::{back_after_t, one_holder, usable_at_once};
+use super::claims::{back_after_t, one_holder, usable_after_roll_call};
 use super::model::{Bounds, Found, Premise, search};
 use super::world::{Action, Restart};
 use super::{NEW_DEPLOYMENT, ONE_RESTART, TWO_REACHED, assert_upheld};
@@ -46,7 +46,7 @@ const fn with(restarts: &'static [Restart]) -> Bounds {
     }
 }
 
-fn breaks(name: &str, found: &Found, expected: &[&str]) {
+pub(super) fn breaks(name: &str, found: &Found, expected: &[&str]) {
     let trace = found.broken.as_deref().expect("a violation");
     println!(
         "{name}, after {} states:\n    {}",
@@ -205,7 +205,7 @@ fn a_claim_may_not_end_a_quarantine() {
 fn without_a_commit_phase_the_first_client_locks_out_the_second() {
     breaks(
         "without the commit phase",
-        &search::<OnePhase>(&NEW_DEPLOYMENT, usable_at_once),
+        &search::<OnePhase>(&NEW_DEPLOYMENT, usable_after_roll_call),
         &[
             "1 connects to A",
             "1 connects to B",

@@ -11,17 +11,35 @@ pub(super) fn one_holder<R: Rules>(world: &State<R>, _: &Bounds) -> bool {
     !world.clients.iter().all(|client| client.holds())
 }
 
-/// Any client running alone, including a new one, reaches a quorum without time passing.
-pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
+/// Any client running alone, including a new one, reaches a quorum after one roll call.
+pub(super) fn usable_after_roll_call<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..CLIENTS).all(|c| {
-        let mut present = world.clone();
-        run_alone(&mut present, c, bounds.reachable);
-        let mut new = world.clone();
-        new.clients[c].reset();
-        run_alone(&mut new, c, bounds.reachable);
-        [present, new]
-            .iter()
-            .all(|world| !world.clients[c].machine.votes(CLIENT_NOW).is_empty())
+        as_is_and_restarted(world, c).all(|mut later| {
+            run_alone_for(&mut later, c, bounds.settings.roll_call, bounds);
+            !later.clients[c].machine.votes(CLIENT_NOW).is_empty()
+        })
+    })
+}
+
+/// Once a holder has had its turn, however late, no master that lost its key votes for the other
+/// client before the lock ends.
+pub(super) fn objection_is_heeded<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
+    let mut holders = (0..CLIENTS).filter(|c| world.clients[*c].holds());
+    holders.all(|holder| {
+        let hold = world.clients[holder].attempt.expect("a holder");
+        if hold.lost.is_empty() {
+            return true;
+        }
+
+        let mut objected = world.clone();
+        run_alone(&mut objected, holder, bounds.reachable);
+
+        let rival = 1 - holder;
+        as_is_and_restarted(&objected, rival).all(|mut later| {
+            run_alone_for(&mut later, rival, T - 1 - hold.age, bounds);
+            let verdict = |m| later.clients[rival].machine.verdict(m, CLIENT_NOW);
+            hold.lost.iter().all(|m| verdict(m) != Verdict::Counts)
+        })
     })
 }
 
@@ -29,12 +47,7 @@ pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> boo
 pub(super) fn back_after_t<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     let mut later = world.clone();
     later.clients[0].reset();
-    run_alone(&mut later, 0, bounds.reachable);
-    for _ in 0..T {
-        later.left[TICKS] = u8::MAX;
-        later.tick();
-        run_alone(&mut later, 0, bounds.reachable);
-    }
+    run_alone_for(&mut later, 0, T, bounds);
     later.clients[0].machine.votes(CLIENT_NOW).len() == bounds.reachable
 }
 
@@ -80,14 +93,36 @@ pub(super) fn votes_after_uptime<R: Rules>(world: &State<R>, bounds: &Bounds) ->
     })
 }
 
-/// Runs client `c` alone until it has nothing left to send.
-fn run_alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
-    for m in 0..reachable {
-        if world.clients[c].machine.view(m).known == Known::Away {
-            world.connect(c, m);
-        }
+/// The state as it is, unless that client takes no steps, and with a new process in its place.
+fn as_is_and_restarted<R: Rules>(world: &State<R>, c: usize) -> impl Iterator<Item = State<R>> {
+    let present = world.clients[c].is_active().then(|| world.clone());
+    let mut new = world.clone();
+    new.clients[c].reset();
+    present.into_iter().chain([new])
+}
+
+/// Runs client `c` alone for this many ticks.
+fn run_alone_for<R: Rules>(world: &mut State<R>, c: usize, ticks: u8, bounds: &Bounds) {
+    run_alone(world, c, bounds.reachable);
+    for _ in 0..ticks {
+        world.left[TICKS] = u8::MAX;
+        world.tick();
+        run_alone(world, c, bounds.reachable);
     }
+}
+
+/// Runs client `c` alone until it has nothing left to send, and no grant would fail its check.
+fn run_alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
     for _ in 0..100 {
+        for m in 0..reachable {
+            let client = &world.clients[c];
+            let known = client.machine.view(m).known;
+            let would_be_refused = matches!(known, Known::Member(_)) && client.outdated.contains(m);
+            if known == Known::Away || would_be_refused {
+                world.connect(c, m);
+            }
+        }
+
         let mut moved = false;
         for m in 0..reachable {
             if world.clients[c].sent[m].is_some() {
@@ -102,8 +137,14 @@ fn run_alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
             }
             moved = true;
         }
-        if !moved {
-            return;
+        if moved {
+            continue;
+        }
+
+        // A check starts the reading anew, so it waits until the requests are done.
+        match (0..reachable).find(|m| world.clients[c].has_due_check(*m)) {
+            Some(m) => world.check(c, m),
+            None => return,
         }
     }
     panic!("the client never became idle");

@@ -1,7 +1,11 @@
 //! Model checks of the restart quarantine: three masters and two clients, in every interleaving.
 //!
-//! The model runs the shipped `quorum::Admission`. T is the maximum TTL, which lasts two ticks. In
-//! the bounds, `left` holds the budgets of master restarts, client crashes and ticks.
+//! The model runs the shipped `quorum::Admission` and `quorum::MarkerEditor`. T is the maximum TTL,
+//! which lasts two ticks, and a roll call lasts one. In the bounds, `left` holds the budgets of
+//! master restarts, client crashes and ticks.
+//!
+//! Here no holder objects to a roll call, so at most one master may lose its data within T.
+//! `roll_call.rs` has running holders, and no such limit.
 //!
 //! Each claim must hold under all rules, and fail when a rule is removed. The ignored test has
 //! wider bounds, and needs minutes and some gigabytes; `QUORUMLOCK_SEARCH=unbounded` lifts its
@@ -17,13 +21,14 @@ mod claims;
 mod model;
 mod operations;
 mod pack;
+mod roll_call;
 mod version;
 mod world;
 
-use claims::{back_after_t, one_holder, quarantine_respected, usable_at_once};
+use claims::{back_after_t, one_holder, quarantine_respected, usable_after_roll_call};
 use model::{Bounds, Found, Premise, UNLIMITED, search};
 use quorumlock::quorum::{Full, RestartPolicy, Write};
-use version::Version;
+use version::{Holders, Settings, Version};
 use world::{Action, Restart};
 
 const ALL: &[Restart] = &[
@@ -34,14 +39,24 @@ const ALL: &[Restart] = &[
     Restart::Promoted,
 ];
 
-/// A new deployment, one restart of any kind, no ticks: the smallest bounds that threaten mutual
-/// exclusion.
-const ONE_RESTART: Bounds = Bounds {
+const DEFAULTS: Settings = Settings {
     policy: RestartPolicy::Usual,
+    roll_call: 1,
+    holders: Holders::Silent,
+};
+
+/// A new deployment, one restart of any kind, no ticks: the smallest bounds that threaten mutual
+/// exclusion. Its roll call takes no time, since one loss must be harmless without it.
+const ONE_RESTART: Bounds = Bounds {
+    settings: Settings {
+        roll_call: 0,
+        ..DEFAULTS
+    },
     clients: [Version::Current; 2],
     start: &[],
     left: [1, 0, 0],
     restarts: ALL,
+    restarts_of_all: &[],
     late_writes: false,
     split_connect: false,
     locks: true,
@@ -59,6 +74,7 @@ const DEPLOYED: &[Action] = &[
     Action::Send(0, 0, Write::Claim),
     Action::Send(0, 1, Write::Claim),
     Action::Send(0, 2, Write::Claim),
+    Action::Tick,
     Action::Send(0, 0, Write::Commit),
     Action::Send(0, 1, Write::Commit),
     Action::Send(0, 2, Write::Commit),
@@ -85,15 +101,17 @@ const WAITED_FOR: &[Action] = &[
 
 /// Two restarts with time between them.
 const TWO_RESTARTS: Bounds = Bounds {
+    settings: DEFAULTS,
     start: DEPLOYED,
     left: [2, 0, 2],
     restarts: &[Restart::Empty, Restart::Whole],
     ..ONE_RESTART
 };
 
-/// Clients meet a new deployment; all masters are up and no time passes.
+/// Clients meet a new deployment; all masters are up.
 const NEW_DEPLOYMENT: Bounds = Bounds {
-    left: [0, 1, 0],
+    settings: DEFAULTS,
+    left: [0, 1, 1],
     locks: false,
     premise: Premise::Anything,
     ..ONE_RESTART
@@ -144,8 +162,8 @@ fn no_two_holders_when_restarts_follow_each_other() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long: simulations")]
-fn a_new_deployment_is_usable_at_once_by_all_who_meet_it() {
-    let found = search::<Full>(&NEW_DEPLOYMENT, usable_at_once);
+fn a_new_deployment_is_usable_after_one_roll_call_by_all_who_meet_it() {
+    let found = search::<Full>(&NEW_DEPLOYMENT, usable_after_roll_call);
     assert_upheld("birth", &found);
     assert!(found.coverage.claim_raced, "never claimed by both");
 }
@@ -180,7 +198,10 @@ fn one_shot_clients_respect_a_quarantine() {
 fn strict_holds_whatever_is_forgotten() {
     // The strict policy never treats a deployment as new, so it needs no premise.
     let bounds = Bounds {
-        policy: RestartPolicy::Strict,
+        settings: Settings {
+            policy: RestartPolicy::Strict,
+            ..DEFAULTS
+        },
         start: WAITED_FOR,
         restarts: &[Restart::Empty],
         premise: Premise::Anything,
@@ -201,6 +222,7 @@ fn strict_holds_whatever_is_forgotten() {
 fn no_two_holders_within_wider_bounds() {
     let unbounded = std::env::var("QUORUMLOCK_SEARCH").as_deref() == Ok("unbounded");
     let any_crashes = Bounds {
+        settings: DEFAULTS,
         left: if unbounded {
             [UNLIMITED; 3]
         } else {

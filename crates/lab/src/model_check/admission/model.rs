@@ -5,27 +5,31 @@
 
 use super::super::engine::{self, Successor, World};
 use super::pack::{Key, key};
-use super::version::Version;
+use super::version::{Holders, Settings, Version};
 use super::world::{
-    Action, CLIENT_NOW, CLIENTS, CRASHES, Client, MASTERS, RESTARTS, Restart, Server, State, TICKS,
+    Action, CLIENT_NOW, CLIENTS, CRASHES, Client, MASTERS, RESTARTS, Restart, Server, State, T,
+    TICKS,
 };
-use quorumlock::quorum::{Admission, Known, Members, RestartPolicy, Rules, Verdict, View, Write};
+use quorumlock::quorum::{Admission, Known, Members, Rules, Verdict, View, Write};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The bounds of one search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
-    pub(super) policy: RestartPolicy,
+    pub(super) settings: Settings,
     pub(super) clients: [Version; CLIENTS],
     /// Actions that lead to the initial state.
     pub(super) start: &'static [Action],
     /// The budgets of restarts, client crashes and ticks; [`UNLIMITED`] for any number.
     pub(super) left: [u8; 3],
+    /// What can happen to one master.
     pub(super) restarts: &'static [Restart],
+    /// What can happen to all masters at once.
+    pub(super) restarts_of_all: &'static [Restart],
     /// Whether other actions can happen between sending a write and applying it.
     pub(super) late_writes: bool,
-    /// Whether a connect and the first reading are two steps.
+    /// Whether a connect, or a failed check, and the next reading are two steps.
     pub(super) split_connect: bool,
     /// Whether clients lock the resource.
     pub(super) locks: bool,
@@ -62,6 +66,16 @@ pub(super) struct Coverage {
     pub(super) came_back: bool,
     /// A client claimed a master for a new deployment after another had marked it.
     pub(super) claim_raced: bool,
+    /// A holder had lost all its keys.
+    pub(super) forgot_all_while_held: bool,
+    /// A client that had found its key gone ended a roll call with a quarantine.
+    pub(super) objected: bool,
+    /// It did so after the roll call had admitted the master.
+    pub(super) objected_late: bool,
+    /// A grant did not count, because the marker had changed.
+    pub(super) grant_refused: bool,
+    /// A master that had lost data granted the lock after a roll call.
+    pub(super) granted_after_roll_call: bool,
 }
 
 /// The result of a search.
@@ -149,7 +163,7 @@ fn share<R: Rules>(world: &mut State<R>, machines: &mut Machines<R>) {
 }
 
 fn started<R: Rules>(bounds: &Bounds) -> State<R> {
-    let mut world = State::new(bounds.clients, bounds.policy, [UNLIMITED; 3]);
+    let mut world = State::new(bounds.clients, bounds.settings, [UNLIMITED; 3]);
     for action in bounds.start {
         perform(&mut world, *action, bounds, &mut Coverage::default());
     }
@@ -158,31 +172,26 @@ fn started<R: Rules>(bounds: &Bounds) -> State<R> {
 }
 
 fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>) {
-    for c in 0..CLIENTS {
-        let client = &world.clients[c];
+    let mut may_tick = world.left[TICKS] > 0;
+    for (c, client) in world.clients.iter().enumerate() {
         for m in 0..bounds.reachable {
-            if is_disconnected(client, m) && client.attempt.is_none() {
-                found.push(Action::Connect(c, m));
+            let before = found.len();
+            if client.is_active() {
+                admission_steps(world, c, m, bounds, found);
             }
-            if let Some(write) = client.sent[m] {
-                found.push(Action::Apply(c, m, write));
-            } else if let Some(order) = world.next_request(c, m) {
-                let waits = bounds.premise == Premise::LocksAreVisible
-                    && (0..MASTERS).any(|other| is_disconnected(client, other));
-                found.extend(match order.write {
-                    Write::Look => Some(Action::Read(c, m)),
-                    write => (!waits).then_some(Action::Send(c, m, write)),
-                });
-            }
+            may_tick &= found.len() == before || !is_prompt(client, bounds);
+
             if bounds.locks && world.may_set(c, m) {
                 found.push(Action::Set(c, m));
             }
         }
+
         let is_new = (0..MASTERS).all(|m| is_disconnected(client, m));
         if world.left[CRASHES] > 0 && !(is_new && client.attempt.is_none()) {
             found.push(Action::Crash(c));
         }
     }
+
     if world.left[RESTARTS] > 0 {
         for m in 0..MASTERS {
             let may_forget = may_forget(world, m, bounds.premise);
@@ -190,10 +199,45 @@ fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>)
             let kinds = kinds.filter(|how| may_forget || *how == Restart::Whole);
             found.extend(kinds.map(|how| Action::Restart(m, how)));
         }
+        let of_all = bounds.restarts_of_all.iter().copied();
+        found.extend(of_all.map(Action::RestartAll));
     }
-    if world.left[TICKS] > 0 {
+    if may_tick {
         found.push(Action::Tick);
     }
+}
+
+fn admission_steps<R: Rules>(
+    world: &State<R>,
+    c: usize,
+    m: usize,
+    bounds: &Bounds,
+    found: &mut Vec<Action>,
+) {
+    let client = &world.clients[c];
+    if is_disconnected(client, m) {
+        found.push(Action::Connect(c, m));
+    }
+    if client.has_due_check(m) {
+        found.push(Action::Check(c, m));
+    }
+
+    if let Some(write) = client.sent[m] {
+        found.push(Action::Apply(c, m, write));
+    } else if let Some(order) = world.next_request(c, m) {
+        let waits = bounds.premise == Premise::LocksAreVisible
+            && (0..MASTERS).any(|other| is_disconnected(client, other));
+        found.extend(match order.write {
+            Write::Look => Some(Action::Read(c, m)),
+            write => (!waits).then_some(Action::Send(c, m, write)),
+        });
+    }
+}
+
+/// Whether the client must finish its admission steps before the next tick.
+fn is_prompt<R: Rules>(client: &Client<R>, bounds: &Bounds) -> bool {
+    let outlasts_tick = client.attempt.is_some_and(|attempt| attempt.age + 1 < T);
+    bounds.settings.holders == Holders::Running && outlasts_tick
 }
 
 fn perform<R: Rules>(
@@ -203,37 +247,22 @@ fn perform<R: Rules>(
     coverage: &mut Coverage,
 ) {
     match action {
-        Action::Connect(c, m) => {
-            world.connect(c, m);
-            if !bounds.split_connect {
-                world.read(c, m);
-            }
-        }
+        Action::Connect(c, m) => world.connect(c, m),
         Action::Read(c, m) => world.read(c, m),
         Action::Send(c, m, write) => {
             world.send(c, m);
             let sent = world.clients[c].sent[m];
             assert_eq!(sent, Some(write), "the client sent an unexpected write");
             if !bounds.late_writes {
-                coverage.claim_raced |= world.apply(c, m);
+                apply(world, c, m, coverage);
             }
         }
-        Action::Apply(c, m, _) => coverage.claim_raced |= world.apply(c, m),
-        Action::Set(c, m) => {
-            let other_holds = world.clients[1 - c].holds();
-            coverage.contended |= world.set(c, m) && other_holds;
-            world.give_up();
-        }
+        Action::Apply(c, m, _) => apply(world, c, m, coverage),
+        Action::Set(c, m) => set(world, c, m, coverage),
+        Action::Check(c, m) => world.check(c, m),
         Action::Crash(c) => world.crash(c),
-        Action::Restart(m, how) => {
-            let held = |c: usize| {
-                let client = &world.clients[c];
-                client.holds() && client.attempt.is_some_and(|a| a.granted.contains(m))
-            };
-            coverage.forgot_while_held |= how != Restart::Whole && (held(0) || held(1));
-            world.restart(m, how);
-            world.give_up();
-        }
+        Action::Restart(m, how) => world.restart(m..m + 1, how),
+        Action::RestartAll(how) => world.restart(0..MASTERS, how),
         Action::Tick => {
             let before = quarantined(world);
             world.tick();
@@ -243,11 +272,51 @@ fn perform<R: Rules>(
             });
         }
     }
+
+    if let Action::Connect(c, m) | Action::Set(c, m) | Action::Check(c, m) = action
+        && world.clients[c].machine.view(m).known == Known::Unread
+        && !bounds.split_connect
+    {
+        world.read(c, m);
+    }
+    world.reduce();
+
+    let holders = world.clients.iter().filter(|client| client.holds());
+    for hold in holders.filter_map(|client| client.attempt) {
+        coverage.forgot_while_held |= !hold.lost.is_empty();
+        coverage.forgot_all_while_held |= hold.lost == hold.granted;
+    }
+
     for (left, full) in world.left.iter_mut().zip(bounds.left) {
         if full == UNLIMITED {
             *left = UNLIMITED;
         }
     }
+}
+
+fn apply<R: Rules>(world: &mut State<R>, c: usize, m: usize, coverage: &mut Coverage) {
+    let attempt = world.clients[c].attempt;
+    let knows_of_loss = attempt.is_some_and(|attempt| attempt.found_lost.contains(m));
+    let before = world.servers[m];
+    coverage.claim_raced |= world.apply(c, m);
+
+    let is_open = |server: &Server| server.marker.is_some_and(|it| it.is_open_to_objection());
+    if knows_of_loss && is_open(&before) && !is_open(&world.servers[m]) {
+        coverage.objected |= !before.is_missing();
+        coverage.objected_late |= before.is_member();
+    }
+}
+
+fn set<R: Rules>(world: &mut State<R>, c: usize, m: usize, coverage: &mut Coverage) {
+    let other_holds = world.clients[1 - c].holds();
+    let is_refused = world.clients[c].outdated.contains(m);
+    let is_denied = world.set(c, m);
+
+    let server = &world.servers[m];
+    let was_emptied = server.forgot.is_some() && server.marker.is_some_and(|it| it.by_roll_call);
+    coverage.contended |= is_denied && other_holds;
+    coverage.grant_refused |= is_refused;
+    coverage.granted_after_roll_call |= was_emptied && !is_refused && !is_denied;
 }
 
 fn is_disconnected<R: Rules>(client: &Client<R>, m: usize) -> bool {

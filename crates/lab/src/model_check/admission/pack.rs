@@ -2,13 +2,17 @@
 //!
 //! The packing is exact: every field that can affect a transition has its own bits. It omits run
 //! IDs (a master has at most two), the `since` of markers where it is never read, and the copy of
-//! the marker that a client keeps for comparison.
+//! the marker in a client's machine.
 
-use super::world::{CLIENTS, MASTERS, MAX_TTL, NOW, Server, Started, State, T, TICK, run_id};
-use quorumlock::quorum::{Known, Marker, MarkerState, Moment, Rules, ServerTime, View, Write};
+use super::world::{
+    Attempt, CLIENTS, MASTERS, MAX_TTL, NOW, Server, Started, State, T, TICK, run_id,
+};
+use quorumlock::quorum::{
+    Known, Marker, MarkerState, Members, Moment, Rules, ServerTime, View, Write,
+};
 
 /// The width of one client's view of one master, as `seen_by` packs it.
-const CLIENT_BITS: u32 = 14;
+const CLIENT_BITS: u32 = 21;
 
 pub(super) type Key = [u64; MASTERS + 1];
 
@@ -50,13 +54,7 @@ fn server(server: &Server) -> u64 {
         Started::Promoted => 3,
     };
     let mut packed = marker(server.marker);
-    let is = |test: fn(Marker) -> bool| server.marker.is_some_and(test);
-    for flag in [
-        server.flushed,
-        server.lineage_changed,
-        is(|it| it.since == ServerTime::ZERO),
-        is(|it| it.max_ttl == MAX_TTL),
-    ] {
+    for flag in [server.flushed, server.lineage_changed] {
         packed = packed << 1 | u64::from(flag);
     }
     for two_bits in [
@@ -70,7 +68,7 @@ fn server(server: &Server) -> u64 {
     packed
 }
 
-/// A code for the marker's state, whether the current process wrote it, and its age; 0 for none.
+/// Five bits for the marker's state, process, age and maximum TTL; 0 for none.
 fn marker(marker: Option<Marker>) -> u64 {
     let Some(marker) = marker else { return 0 };
     let own = marker.run_id == run_id(true);
@@ -81,40 +79,67 @@ fn marker(marker: Option<Marker>) -> u64 {
     } else {
         2
     };
-    match (marker.state, own) {
-        (MarkerState::Seen, true) => 1 + age,
-        (MarkerState::Member, true) => 4 + age,
-        (MarkerState::Fresh, true) => 7,
-        (MarkerState::Seen, false) => 8,
-        (MarkerState::Fresh, false) => 9,
-        (MarkerState::Member, false) => 10,
-    }
+
+    let code = match (marker.state, own) {
+        (MarkerState::Seen, false) => 1,
+        (MarkerState::Fresh, false) => 2,
+        (MarkerState::Seen, true) => 3 + age,
+        // No roll call lasts longer than a tick.
+        (MarkerState::Fresh, true) => 6 + age.min(1),
+        (MarkerState::Member, _) if marker.by_roll_call => 8 + u64::from(own),
+        (MarkerState::Member, _) if marker.since == ServerTime::ZERO => 10 + u64::from(own),
+        (MarkerState::Member, false) => 12,
+        (MarkerState::Member, true) => 13 + age,
+    };
+    code << 1 | u64::from(marker.max_ttl == MAX_TTL)
 }
 
-/// Packs client `c`'s view of master `m` and its in-flight requests to it.
+/// Packs what client `c` knows of master `m`, and its in-flight requests to it.
 fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
     let client = &world.clients[c];
-    let View {
-        known,
-        current,
-        asked,
-    } = client.machine.view(m);
-    // `current` only matters while some master's marker may be missing.
-    let mut others = (0..MASTERS).map(|other| client.machine.view(other).known);
-    let is_judged = others.any(|o| matches!(o, Known::Unread | Known::Missing | Known::Seen(_)));
-    let current = current && is_judged;
-    let known = match known {
+    let view = client.machine.view(m);
+
+    // `current` only matters while some master's marker may be missing. A commit can reveal that.
+    let may_be_missing = |other| {
+        let known = client.machine.view(other).known;
+        matches!(
+            known,
+            Known::Unread | Known::Missing | Known::Seen(_) | Known::Fresh(_)
+        )
+    };
+    let has = |set: fn(Attempt) -> Members| client.attempt.is_some_and(|it| set(it).contains(m));
+
+    let mut packed = state_of(view) << 5 | marker(client.witnessed[m]);
+    for flag in [
+        view.current && (0..MASTERS).any(may_be_missing),
+        client.keys_seen.contains(m),
+        client.outdated.contains(m),
+        has(|attempt| attempt.pending),
+        has(|attempt| attempt.granted),
+        has(|attempt| attempt.lost),
+        has(|attempt| attempt.unexamined),
+        has(|attempt| attempt.found_lost),
+    ] {
+        packed = packed << 1 | u64::from(flag);
+    }
+    packed
+}
+
+/// Eight bits for the latest reading and the in-flight request.
+fn state_of(view: View) -> u64 {
+    let known = match view.known {
         Known::Away => 0,
         Known::Unread => 1,
         Known::Missing => 2,
-        Known::Fresh(_) => 3,
-        Known::Inherited => 4,
-        Known::Seen(due) => 5 + ticks(due),
-        Known::Member(from) => 8 + ticks(from),
-        Known::BadMarker(_) => 11,
+        Known::Inherited => 3,
+        Known::BadMarker(_) => 4,
+        Known::Fresh(due) => 5 + ticks(due),
+        Known::Seen(due) => 8 + ticks(due),
+        Known::Member(from) => 11 + ticks(from),
         Known::Unreadable => unreachable!("not modelled"),
     };
-    let asked = asked.map_or(0, |asked| {
+
+    let asked = view.asked.map_or(0, |asked| {
         let write = match asked.write {
             Write::Claim => 1,
             Write::Commit => 2,
@@ -126,17 +151,7 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
         };
         write << 1 | u64::from(asked.overtaken)
     });
-    let (pending, granted) = client.attempt.map_or((false, false), |attempt| {
-        (attempt.pending.contains(m), attempt.granted.contains(m))
-    });
-    let flags = u64::from(current) << 2 | u64::from(pending) << 1 | u64::from(granted);
-    let witnessed = match client.witnessed[m] {
-        None => 0,
-        Some(marker) if marker.since != ServerTime::ZERO => 1,
-        Some(marker) => 2 + u64::from(marker.run_id == run_id(true)),
-    };
-    let keys_seen = u64::from(client.keys_seen.contains(m));
-    (((known << 4 | asked) << 3 | flags) << 2 | witnessed) << 1 | keys_seen
+    known << 4 | asked
 }
 
 /// The number of ticks until `due`, at most two.

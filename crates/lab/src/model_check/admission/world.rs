@@ -3,21 +3,26 @@
 //! Clients run the library's `Admission` machine, which reads and writes a marker key on each
 //! master to decide whether it may vote. `c` is a client's index, and `m` a master's.
 //!
-//! Connecting, reading, sending a write, applying it and each SET are separate steps that
-//! interleave freely. A crash replaces a client with a new one. Not modelled: releases (clients
-//! crash instead), extensions (quarantine does not block them) and clock steps.
+//! Connecting, reading, sending a write, applying it, each SET and a holder's check of one master
+//! are separate steps that interleave freely. A crash replaces a client with a new one. Not modelled:
+//! releases (clients crash instead), extensions (quarantine does not block them) and clock steps.
+//!
+//! The library's `MarkerEditor` decides who objects to a roll call. The evidence for it is gathered
+//! as in `engine/tasks/admission/holds.rs`, which the model reimplements.
 //!
 //! Invariants:
 //! 1. The current time is always [`NOW`] and [`CLIENT_NOW`]. A tick shifts timestamps back instead,
 //!    so states that differ only in absolute time are equal.
-//! 2. Anything older than T, the maximum TTL, is discarded.
+//! 2. Anything older than T, the maximum TTL, is discarded. That makes different markers equal, so
+//!    [`Client::outdated`] stands for the comparison of their texts.
 
-use super::version::Version;
+use super::version::{Holders, Settings, Version};
 use quorumlock::quorum::{
-    Admission, AdmissionConfig, Drift, Marker, MarkerState, Members, Moment, Observation, Order,
-    Reading, RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Write,
+    Admission, Known, Marker, MarkerState, Members, Moment, Observation, Order, Reading, Rules,
+    RunId, ServerFacts, ServerTime, Write,
 };
 use std::fmt;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -36,16 +41,6 @@ pub(super) const T: u8 = 2;
 pub(super) const RESTARTS: usize = 0;
 pub(super) const CRASHES: usize = 1;
 pub(super) const TICKS: usize = 2;
-
-pub(super) fn admission_config(policy: RestartPolicy) -> AdmissionConfig {
-    AdmissionConfig {
-        masters: MASTERS,
-        max_ttl: MAX_TTL,
-        drift: Drift::from_ppm(0),
-        policy,
-        roll_call: quorumlock::quorum::ROLL_CALL,
-    }
-}
 
 /// The run ID of the current process, or the one shared by all earlier processes.
 pub(super) fn run_id(present: bool) -> RunId {
@@ -66,12 +61,24 @@ pub(super) enum Restart {
     Earlier,
     /// None, but with a long uptime: an empty replica was promoted.
     Promoted,
-    /// None, in the same process.
+    /// None, in the same process. Its connections stay open.
     Flushed,
+    /// The lock but not the marker, in the same process. Its connections stay open.
+    Evicted,
     /// The marker but not the lock, in the same process: it was demoted and promoted again.
     FailedBack,
     /// None, but with a long uptime: its address moved to an unused server.
     Replaced,
+}
+
+impl Restart {
+    pub(super) fn loses_lock(self) -> bool {
+        !matches!(self, Self::Whole | Self::Evicted)
+    }
+
+    fn keeps_connections(self) -> bool {
+        matches!(self, Self::Flushed | Self::Evicted)
+    }
 }
 
 /// How long a master's process has been running.
@@ -87,6 +94,7 @@ pub(super) struct Server {
     /// The age of the lock's key, whichever client owns it.
     pub(super) lock: Option<u8>,
     pub(super) started: Started,
+    /// Its statistics show a flush or an eviction.
     pub(super) flushed: bool,
     /// Its replication ID has not been recorded since its latest promotion.
     pub(super) lineage_changed: bool,
@@ -108,6 +116,49 @@ impl Server {
             MarkerState::Fresh => m.run_id != run_id(true),
             MarkerState::Member => false,
         })
+    }
+
+    fn restart(&mut self, how: Restart) {
+        let kept = self.marker.map(of_earlier_process);
+        self.marker = match how {
+            Restart::Empty
+            | Restart::Promoted
+            | Restart::Flushed
+            | Restart::Evicted
+            | Restart::Replaced => None,
+            Restart::FailedBack => self.marker,
+            Restart::Whole | Restart::WithoutLock => kept,
+            Restart::Earlier => kept.filter(|_| self.is_member()).map(|marker| Marker {
+                state: MarkerState::Fresh,
+                by_roll_call: false,
+                ..marker
+            }),
+        };
+
+        self.started = match how {
+            Restart::Promoted | Restart::FailedBack => Started::Promoted,
+            Restart::Flushed | Restart::Evicted => self.started,
+            Restart::Replaced => Started::Ago(T),
+            Restart::Empty | Restart::Whole | Restart::WithoutLock | Restart::Earlier => {
+                Started::Ago(0)
+            }
+        };
+        self.flushed = how.keeps_connections();
+        self.lineage_changed = self.started == Started::Promoted;
+
+        if how.loses_lock() {
+            self.lock = None;
+            self.forgot = Some(0);
+        }
+    }
+
+    fn observation(&self) -> Observation {
+        let mut seen = Observation::new(self.facts(), self.marker);
+        seen.never_deleted = !self.flushed;
+        seen.lineage_changed = self.lineage_changed;
+        seen.has_expiring_keys = self.lock.is_some();
+        seen.replicated = self.started == Started::Promoted;
+        seen
     }
 
     fn facts(&self) -> ServerFacts {
@@ -132,6 +183,12 @@ pub(super) struct Attempt {
     /// In-flight SETs.
     pub(super) pending: Members,
     pub(super) granted: Members,
+    /// The granting masters that have lost its key. The client learns this only by a check.
+    pub(super) lost: Members,
+    /// The masters whose membership has ended since the client last looked for its key there.
+    pub(super) unexamined: Members,
+    /// The masters that it has checked and found a key gone, until it accepts their next membership.
+    pub(super) found_lost: Members,
 }
 
 #[derive(Clone, Debug)]
@@ -142,26 +199,29 @@ pub(super) struct Client<R: Rules> {
     pub(super) sent: [Option<Write>; MASTERS],
     pub(super) attempt: Option<Attempt>,
     pub(super) version: Version,
-    policy: RestartPolicy,
+    settings: Settings,
     /// The latest *member* marker that the client has seen on each master.
     pub(super) witnessed: [Option<Marker>; MASTERS],
     /// The masters whose latest reading showed a lock.
     pub(super) keys_seen: Members,
+    /// The masters whose marker has changed since the client read it.
+    pub(super) outdated: Members,
 }
 
 impl<R: Rules> Client<R> {
     /// Replaces the client with a new process.
     pub(super) fn reset(&mut self) {
-        *self = Self::new(self.version, self.policy);
+        *self = Self::new(self.version, self.settings);
     }
 
-    fn new(version: Version, policy: RestartPolicy) -> Self {
+    fn new(version: Version, settings: Settings) -> Self {
         Self {
             version,
-            policy,
+            settings,
+            outdated: Members::NONE,
             witnessed: [None; MASTERS],
             keys_seen: Members::NONE,
-            machine: Rc::new(version.machine(policy)),
+            machine: Rc::new(version.machine(settings)),
             sent: [None; MASTERS],
             attempt: None,
         }
@@ -172,13 +232,88 @@ impl<R: Rules> Client<R> {
         Order::new(
             write,
             Some(run_id(true)),
-            &self.version.editor::<R>(self.policy).config(),
+            &self.version.editor::<R>(self.settings).config(),
         )
     }
 
     pub(super) fn holds(&self) -> bool {
         self.attempt
             .is_some_and(|attempt| attempt.granted.len() >= 2)
+    }
+
+    /// Whether it takes admission steps. An attempt suspends them until it has a quorum.
+    pub(super) fn is_active(&self) -> bool {
+        self.attempt.is_none() || self.holds() && self.checks_holds()
+    }
+
+    fn checks_holds(&self) -> bool {
+        self.settings.holders != Holders::Silent && self.version != Version::FirstRelease
+    }
+
+    /// Whether a check of this master would have any effect.
+    pub(super) fn has_due_check(&self, m: usize) -> bool {
+        let is_connected = self.machine.view(m).known != Known::Away;
+        let is_unexamined = self.attempt.is_some_and(|it| it.unexamined.contains(m));
+        self.holds() && is_connected && (is_unexamined || self.finds_another_marker(m))
+    }
+
+    /// Whether a comparison with its latest reading fails.
+    pub(super) fn finds_another_marker(&self, m: usize) -> bool {
+        let has_reading = !matches!(self.machine.view(m).known, Known::Away | Known::Unread);
+        has_reading && self.outdated.contains(m)
+    }
+
+    /// Remembers the membership in `seen`, and notes if it has replaced another.
+    fn remember(&mut self, m: usize, seen: &Observation) {
+        let before = self.witnessed[m];
+        let editor = self.version.editor::<R>(self.settings);
+        let membership = editor.membership(seen, before);
+        self.witnessed[m] = membership.or(before).map(normalized);
+
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
+        if before.is_some() && (membership.is_none() || self.outdated.contains(m)) {
+            attempt.unexamined.insert(m);
+            // Its SET would be compared with the earlier marker.
+            attempt.pending.remove(m);
+        }
+        if membership.is_some() {
+            attempt.found_lost.remove(m);
+        }
+    }
+
+    fn handle_restart(&mut self, m: usize, how: Restart) {
+        self.outdated.insert(m);
+        if let Some(attempt) = &mut self.attempt
+            && attempt.granted.contains(m)
+            && how.loses_lock()
+        {
+            attempt.lost.insert(m);
+        }
+        if how.keeps_connections() {
+            return;
+        }
+
+        Rc::make_mut(&mut self.machine).handle_disconnected(m);
+        self.sent[m] = None;
+        self.keys_seen.remove(m);
+        if let Some(attempt) = &mut self.attempt {
+            attempt.pending.remove(m);
+        }
+        if how != Restart::FailedBack {
+            self.witnessed[m] = self.witnessed[m].map(of_earlier_process);
+        }
+    }
+
+    /// Clears [`outdated`](Self::outdated) where no later step depends on it.
+    fn forget_unused_changes(&mut self) {
+        let is_used = |m: &usize| match self.attempt {
+            _ if self.version == Version::FirstRelease => false,
+            Some(attempt) => attempt.pending.contains(*m) || self.witnessed[*m].is_some(),
+            None => matches!(self.machine.view(*m).known, Known::Member(_)),
+        };
+        self.outdated = self.outdated.iter().filter(is_used).collect();
     }
 }
 
@@ -190,8 +325,10 @@ pub(super) enum Action {
     Send(usize, usize, Write),
     Apply(usize, usize, Write),
     Set(usize, usize),
+    Check(usize, usize),
     Crash(usize),
     Restart(usize, Restart),
+    RestartAll(Restart),
     Tick,
 }
 
@@ -213,8 +350,10 @@ impl fmt::Debug for Action {
                 )
             }
             Self::Set(c, m) => write!(f, "{}'s SET reaches {}", client(c), master(m)),
+            Self::Check(c, m) => write!(f, "{} checks {}", client(c), master(m)),
             Self::Crash(c) => write!(f, "{} crashes", client(c)),
             Self::Restart(m, how) => write!(f, "{} restarts: {how:?}", master(m)),
+            Self::RestartAll(how) => write!(f, "all restart: {how:?}"),
             Self::Tick => f.write_str("a tick"),
         }
     }
@@ -232,7 +371,7 @@ pub(super) struct State<R: Rules> {
 
 impl<R: Rules> State<R> {
     /// Empty masters that have just started, and disconnected clients.
-    pub(super) fn new(versions: [Version; CLIENTS], policy: RestartPolicy, left: [u8; 3]) -> Self {
+    pub(super) fn new(versions: [Version; CLIENTS], settings: Settings, left: [u8; 3]) -> Self {
         let server = Server {
             marker: None,
             lock: None,
@@ -244,7 +383,7 @@ impl<R: Rules> State<R> {
         };
         Self {
             servers: [server; MASTERS],
-            clients: versions.map(|version| Client::new(version, policy)),
+            clients: versions.map(|version| Client::new(version, settings)),
             left,
             replaced: false,
         }
@@ -284,12 +423,41 @@ impl<R: Rules> State<R> {
     }
 
     fn answer(&mut self, c: usize, m: usize, order: &Order) {
+        let mut seen = self.observe(c, m);
+        let client = &self.clients[c];
+        let marker =
+            (client.version).apply::<R>(client.settings, m, *order, &mut seen, &client.witnessed);
+
         let server = &mut self.servers[m];
+        server.lineage_changed = seen.lineage_changed;
+        if seen.marker != server.marker {
+            server.marker = seen.marker.map(normalized);
+            for client in &mut self.clients {
+                client.outdated.insert(m);
+            }
+        }
+
         let client = &mut self.clients[c];
-        let mut seen = Observation::new(server.facts(), server.marker);
-        (seen.never_deleted, seen.lineage_changed) = (!server.flushed, server.lineage_changed);
-        seen.has_expiring_keys = server.lock.is_some();
+        if client.version != Version::FirstRelease {
+            client.remember(m, &seen);
+        }
+        client.outdated.remove(m);
+
+        let reading = Reading {
+            server: seen.server,
+            marker,
+            at: CLIENT_NOW,
+        };
+        Rc::make_mut(&mut client.machine).handle_answer(m, &reading);
+    }
+
+    /// What the master reports, together with what the client knows.
+    fn observe(&mut self, c: usize, m: usize) -> Observation {
+        let client = &mut self.clients[c];
+        let mut seen = self.servers[m].observation();
+        seen.has_lost_lock = client.attempt.is_some_and(|it| it.found_lost.contains(m));
         client.keys_seen.remove(m);
+
         // Other masters' keys matter only after a `Replaced` restart, which makes the uptime
         // misleading. Ignoring them otherwise keeps the state space small.
         if self.replaced && client.version != Version::FirstRelease {
@@ -298,23 +466,31 @@ impl<R: Rules> State<R> {
                 other_seen.has_expiring_keys = client.keys_seen.contains(other);
                 other_seen
             };
-            let editor = client.version.editor::<R>(client.policy);
+            let editor = client.version.editor::<R>(client.settings);
             seen = editor.corroborate(seen, (0..MASTERS).map(other));
             if seen.has_expiring_keys {
                 client.keys_seen.insert(m);
             }
         }
-        let marker =
-            client
-                .version
-                .apply::<R>(client.policy, m, *order, &mut seen, &mut client.witnessed);
-        (server.marker, server.lineage_changed) = (seen.marker, seen.lineage_changed);
-        let reading = Reading {
-            server: server.facts(),
-            marker,
-            at: CLIENT_NOW,
-        };
-        Rc::make_mut(&mut self.clients[c].machine).handle_answer(m, &reading);
+        seen
+    }
+
+    /// A holder compares the master's marker, and looks for its keys on all masters that it is
+    /// connected to. It reads the master again if any of them is gone.
+    pub(super) fn check(&mut self, c: usize, m: usize) {
+        let client = &mut self.clients[c];
+        let has_changed = client.finds_another_marker(m);
+        let attempt = client.attempt.as_mut().expect("a holder");
+        let is_connected = |other| client.machine.view(other).known != Known::Away;
+        let is_lost = attempt.lost.iter().any(is_connected);
+
+        attempt.unexamined.remove(m);
+        if is_lost {
+            attempt.found_lost.insert(m);
+        }
+        if has_changed || is_lost {
+            self.connect(c, m);
+        }
     }
 
     /// Whether this client can have a SET take effect on this master.
@@ -326,19 +502,37 @@ impl<R: Rules> State<R> {
         }
     }
 
-    /// Applies a SET and returns whether it was denied.
+    /// Applies a SET and returns whether it was denied. Its grant counts only if the marker is
+    /// unchanged.
     pub(super) fn set(&mut self, c: usize, m: usize) -> bool {
         let client = &mut self.clients[c];
-        let attempt = client.attempt.get_or_insert_with(|| Attempt {
+        if client.outdated.contains(m) {
+            if let Some(attempt) = &mut client.attempt {
+                attempt.pending.remove(m);
+            }
+            if client.attempt.is_none() || client.checks_holds() {
+                self.connect(c, m);
+            }
+            return false;
+        }
+
+        let votes = client.machine.votes(CLIENT_NOW);
+        if !client.checks_holds() {
+            // It takes no further admission steps, so it needs no state for them.
+            client.machine = Rc::new(client.version.machine(client.settings));
+            client.witnessed = [None; MASTERS];
+            client.keys_seen = Members::NONE;
+            client.sent = [None; MASTERS];
+        }
+
+        let attempt = client.attempt.get_or_insert(Attempt {
             age: 0,
-            pending: client.machine.votes(CLIENT_NOW),
+            pending: votes,
             granted: Members::NONE,
+            lost: Members::NONE,
+            unexamined: Members::NONE,
+            found_lost: Members::NONE,
         });
-        // Once a client starts locking, it takes no further admission steps.
-        client.machine = Rc::new(client.version.machine(client.policy));
-        client.witnessed = [None; MASTERS];
-        client.keys_seen = Members::NONE;
-        client.sent = [None; MASTERS];
         attempt.pending.remove(m);
         let lock = &mut self.servers[m].lock;
         if lock.is_some() {
@@ -349,12 +543,21 @@ impl<R: Rules> State<R> {
         false
     }
 
-    /// Replaces clients that can no longer reach a quorum; their SETs could only block others.
-    pub(super) fn give_up(&mut self) {
+    /// Drops what cannot matter. That includes clients that can no longer reach a quorum, whose SETs
+    /// could only block others.
+    pub(super) fn reduce(&mut self) {
         for client in &mut self.clients {
             let is_over = |a: Attempt| a.granted.len() + a.pending.len() < 2;
             if client.attempt.is_some_and(is_over) {
                 client.reset();
+            }
+            client.forget_unused_changes();
+
+            // Looking for its keys can tell it nothing if it knows of the loss, or none is possible.
+            if let Some(attempt) = &mut client.attempt {
+                let may_be_lost = !attempt.lost.is_empty() || self.left[RESTARTS] > 0;
+                let is_open = |m: &usize| may_be_lost && !attempt.found_lost.contains(*m);
+                attempt.unexamined = attempt.unexamined.iter().filter(is_open).collect();
             }
         }
     }
@@ -364,53 +567,22 @@ impl<R: Rules> State<R> {
         self.left[CRASHES] -= 1;
     }
 
-    pub(super) fn restart(&mut self, m: usize, how: Restart) {
+    /// Restarts these masters at once, which counts as one restart.
+    pub(super) fn restart(&mut self, masters: Range<usize>, how: Restart) {
         let in_use = self.servers.iter().filter(|s| s.is_member()).count() >= 2;
-        let server = &mut self.servers[m];
-        if in_use && server.is_member() || server.barred.is_some() {
-            server.barred = Some(0);
-        }
-        let before = |state, marker: Marker| Marker {
-            state,
-            run_id: run_id(false),
-            ..marker
-        };
-        let kept = server.marker.map(|marker| before(marker.state, marker));
-        server.marker = match how {
-            Restart::Empty | Restart::Promoted | Restart::Flushed | Restart::Replaced => None,
-            Restart::FailedBack => server.marker,
-            Restart::Whole | Restart::WithoutLock => kept,
-            Restart::Earlier => kept
-                .filter(|marker| marker.state == MarkerState::Member)
-                .map(|marker| before(MarkerState::Fresh, marker)),
-        };
-        server.started = match how {
-            Restart::Promoted | Restart::FailedBack => Started::Promoted,
-            Restart::Flushed => server.started,
-            Restart::Replaced => Started::Ago(T),
-            Restart::Empty | Restart::Whole | Restart::WithoutLock | Restart::Earlier => {
-                Started::Ago(0)
+        for m in masters {
+            let server = &mut self.servers[m];
+            if in_use && server.is_member() || server.barred.is_some() {
+                server.barred = Some(0);
             }
-        };
+            server.restart(how);
+
+            for client in &mut self.clients {
+                client.handle_restart(m, how);
+            }
+        }
+
         self.replaced |= how == Restart::Replaced;
-        server.flushed = how == Restart::Flushed;
-        server.lineage_changed = server.started == Started::Promoted;
-        if how != Restart::Whole {
-            server.lock = None;
-            server.forgot = Some(0);
-        }
-        for client in &mut self.clients {
-            Rc::make_mut(&mut client.machine).handle_disconnected(m);
-            if !matches!(how, Restart::Flushed | Restart::FailedBack) {
-                client.witnessed[m] =
-                    client.witnessed[m].map(|marker| before(marker.state, marker));
-            }
-            client.sent[m] = None;
-            client.keys_seen.remove(m);
-            if let Some(attempt) = &mut client.attempt {
-                attempt.pending.remove(m);
-            }
-        }
         self.left[RESTARTS] -= 1;
     }
 
@@ -423,28 +595,46 @@ impl<R: Rules> State<R> {
             if let Started::Ago(age) = &mut server.started {
                 *age = T.min(*age + 1);
             }
-            if let Some(marker) = &mut server.marker
-                && marker.since != ServerTime::ZERO
-            {
-                marker.since = since_long_ago(marker.since.minus(TICK));
-            }
+            server.marker = server.marker.map(aged);
         }
+
         for client in &mut self.clients {
             client.machine = Rc::new(client.machine.rebased(TICK));
-            client.attempt = client.attempt.and_then(|attempt| {
-                let age = attempt.age + 1;
-                (age < T).then_some(Attempt { age, ..attempt })
-            });
+            client.witnessed = client.witnessed.map(|marker| marker.map(aged));
+            if let Some(attempt) = &mut client.attempt {
+                attempt.age += 1;
+                if attempt.age == T {
+                    client.reset();
+                }
+            }
         }
         self.left[TICKS] -= 1;
     }
 }
 
-/// Normalizes timestamps older than T, which all have the same effect.
-fn since_long_ago(since: ServerTime) -> ServerTime {
-    if since <= NOW.minus(TICK * u32::from(T)) {
-        ServerTime::LONG_AGO
-    } else {
-        since
+fn of_earlier_process(marker: Marker) -> Marker {
+    Marker {
+        run_id: run_id(false),
+        ..marker
     }
+}
+
+/// The marker one tick later.
+fn aged(mut marker: Marker) -> Marker {
+    if marker.since != ServerTime::ZERO {
+        marker.since = marker.since.minus(TICK).max(ServerTime::LONG_AGO);
+    }
+    normalized(marker)
+}
+
+/// Merges the timestamps that have the same effect: those of all roll calls, and all others older
+/// than T.
+fn normalized(mut marker: Marker) -> Marker {
+    let expired = ServerTime::LONG_AGO..=NOW.minus(TICK * u32::from(T));
+    if marker.by_roll_call {
+        marker.since = ServerTime::LONG_AGO.plus(TICK);
+    } else if expired.contains(&marker.since) {
+        marker.since = ServerTime::LONG_AGO;
+    }
+    marker
 }
