@@ -100,6 +100,23 @@ impl State {
         seen
     }
 
+    /// The marker to report to the machine.
+    ///
+    /// A missing one is judged only after the other masters have answered, and a silent one can
+    /// take until the roll call is over. So a holder reports a restart, which needs no other master.
+    fn interpret(&self, master: usize, seen: &Observation) -> Option<Marker> {
+        let before = self.remembered[master];
+        let is_urgent = seen.has_lost_lock && self.masters.len() > 1;
+        let inherited = || {
+            Some(Marker {
+                run_id: "emptied".parse().ok()?,
+                max_ttl: self.editor.config().max_ttl,
+                ..before.filter(|_| is_urgent)?
+            })
+        };
+        self.editor.interpret(seen, before).or_else(inherited)
+    }
+
     /// Remembers the membership in `snapshot`, and notes if it has replaced another.
     fn remember(&mut self, master: usize, snapshot: &Snapshot, seen: &Observation) {
         let before = self.remembered[master];
@@ -237,7 +254,7 @@ impl State {
                 let seen = self.observe(master, snapshot);
                 let reading = Reading {
                     server: seen.server,
-                    marker: self.editor.interpret(&seen, self.remembered[master]),
+                    marker: self.interpret(master, &seen),
                     at: now,
                 };
                 self.remember(master, snapshot, &seen);
