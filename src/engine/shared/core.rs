@@ -46,6 +46,8 @@ pub(crate) struct Core {
     pub(in crate::engine) verdicts: Mutex<Vec<Verdict>>,
     /// When the latest roll call held up requests. It ends at [`Moment::MAX`] while it lasts.
     pub(in crate::engine) roll_call: Mutex<Range<Moment>>,
+    /// When a plain master's marker was last found changed on an open connection, as by a flush.
+    pub(in crate::engine) marker_changed: Mutex<Moment>,
     #[cfg(feature = "testing")]
     pub(crate) held_locks: super::held_locks::HeldLocks,
     pub(in crate::engine) requests: UnboundedSender<Message>,
@@ -77,6 +79,7 @@ impl Core {
             attempts: Mutex::default(),
             verdicts: Mutex::new(vec![verdict; addresses.len()]),
             roll_call: Mutex::new(Moment::ZERO..Moment::ZERO),
+            marker_changed: Mutex::new(Moment::ZERO),
             addresses,
             #[cfg(feature = "testing")]
             held_locks: Default::default(),

@@ -338,6 +338,9 @@ impl AdmissionDriver {
     /// Reads the marker of `master` again, because it has changed.
     pub(crate) fn recheck_admission(&self, master: usize) {
         if self.engine.links()[master].is_up() {
+            if !self.engine.group(master).can_fail_over() {
+                *lock(&self.engine.core.marker_changed) = clock::now();
+            }
             self.recheck(master);
         }
     }
