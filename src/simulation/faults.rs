@@ -193,7 +193,7 @@ impl Front for Rejecting {
 }
 
 /// What the requests in `bytes` do.
-fn steps(bytes: &[u8]) -> Vec<Step> {
+pub(super) fn steps(bytes: &[u8]) -> Vec<Step> {
     let step = |word: &str| {
         let script = word
             .contains("redis.")

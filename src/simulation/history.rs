@@ -24,6 +24,8 @@ pub(super) struct History {
     pub(super) silences: Arc<Mutex<Vec<Silence>>>,
     /// Filled in when the history ends.
     pub(super) queued: Vec<Queued>,
+    /// When clients sent requests that read or change a marker. Also filled in at the end.
+    pub(super) admissions: Vec<Millis>,
     /// When each later primary of the group took over.
     pub(super) primaries: Vec<(Millis, usize)>,
     /// `(time, node, primary)`: the node began to replicate from that primary.

@@ -1,12 +1,12 @@
 //! Runs one history: the masters, their faults, the clients and the operator.
 
 use super::checks::{self, Violation};
-use super::faults::{Faults, Rejecting};
+use super::faults::{Faults, Rejecting, steps};
 use super::group::{Group, TAG};
 use super::history::{History, Outage};
 use super::network::{KEEPALIVE_TIMEOUT, Network, Path, Segment};
 use super::plan::{
-    Data, Fault, Kind, Millis, Plan, Procedure, Step, TIMEOUT, TTL, Threads, Trigger,
+    Data, Direction, Fault, Kind, Millis, Plan, Procedure, Step, TIMEOUT, TTL, Threads, Trigger,
 };
 use super::time::{now, sleep, sleep_until, span, together, unless};
 use super::without_info::{WithoutInfo, is_loaded};
@@ -101,9 +101,13 @@ pub(super) fn run_beside(
     drop(runtime);
     let mut history = world.history.take();
     history.queued = std::mem::take(&mut lock(&world.network.queued));
+    let traffic = world.network.take_traffic();
+    let admits = |segment: &&Segment| {
+        segment.direction == Direction::Requests && steps(&segment.bytes).contains(&Step::Admit)
+    };
+    history.admissions = traffic.iter().filter(admits).map(|it| it.sent).collect();
     let mut violations = std::mem::take(&mut history.violations);
     violations.extend(checks::after(plan, &history));
-    let traffic = world.network.take_traffic();
     checks::count_situations(plan, &traffic, &mut history);
     Report {
         violations,

@@ -7,7 +7,7 @@ use super::super::plan::{
 };
 use super::super::time::span;
 use super::super::world::World;
-use super::roll_calls::{outlasts_roll_calls, roll_call_allowance};
+use super::roll_calls::{flush_allowance, outlasts_roll_calls, roll_call_allowance};
 use super::{Check, Violation};
 use crate::quorum::MAX_READERS;
 
@@ -108,7 +108,7 @@ fn overdue(plan: &Plan, history: &History, call: &Call) -> Option<Violation> {
     };
     let limit = limit
         .saturating_add(history.faults.iter().map(pause).sum())
-        .saturating_add(roll_call_allowance(plan, history, call));
+        .saturating_add(roll_call_allowance(plan, history, call) + flush_allowance(history, call));
     (call.until - call.from > limit).then(|| Violation {
         check: Check::Deadline,
         at: call.until,

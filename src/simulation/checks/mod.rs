@@ -9,8 +9,8 @@
 //! still runs once. Tokens that have jumped need not grow once clocks differ by the maximum TTL.
 //!
 //! Emptied masters give a second holder only beside one that was frozen or cut off during their roll
-//! call, and only if no other client objected. Tokens still grow unless jumps are turned off, and an
-//! at-most-once job still runs once.
+//! call, and only if no client that reached a quorum objected. Tokens still grow unless jumps are
+//! turned off, and an at-most-once job still runs once.
 //!
 //! A quorum is *healthy* if its masters answer in time and are out of quarantine. Two cases need more:
 //! - For a fenced lock, they must have intact counters, unless all masters are up.

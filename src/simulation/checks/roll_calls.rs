@@ -10,6 +10,7 @@ use super::super::plan::{FOREVER, Fault, Kind, Millis, Plan, ROLL_CALL, SHORT_HO
 use super::reports::lacks_witnesses;
 use super::{Check, Violation};
 use crate::lock::Restarts;
+use crate::master::FaultKind;
 use crate::quorum::{Marker, MarkerState, ServerTime, quorum_of};
 use crate::sys::lock;
 
@@ -18,8 +19,11 @@ pub(super) const HARMLESS: &str = "a grant after a harmless flush";
 pub(super) const OBJECTION: &str = "an objection during a roll call";
 pub(super) const LATE_OBJECTION: &str = "an objection after a roll call";
 
+/// The longest round trip without a delay.
+const READING: Millis = 4;
 /// How long a request waits for a roll call at most.
-const WAIT_LIMIT: Millis = 6_000;
+const WAIT_LIMIT: Millis = 2 * (ROLL_CALL + CONNECT_TIMEOUT);
+const CONNECT_TIMEOUT: Millis = 1_000;
 
 /// The time in which one master had a *fresh* marker, without being declared new.
 #[derive(Clone, Copy)]
@@ -93,8 +97,20 @@ pub(super) fn roll_call_allowance(plan: &Plan, history: &History, call: &Call) -
         + if may_miss_the_end { WAIT_LIMIT } else { 0 }
 }
 
+/// How long a call that has met a flush may wait to learn whether a roll call follows.
+pub(super) fn flush_allowance(history: &History, call: &Call) -> Millis {
+    let erases =
+        |fault: &Fault| matches!(fault.0, Kind::Flush(_) | Kind::Evict(_)) && fault.1 <= call.until;
+    let answers = call.error.iter().flat_map(|error| error.masters());
+    let mut faults = answers.filter_map(|answer| answer.answer().fault_kind());
+    match faults.any(|kind| kind == FaultKind::NotAdmitted) && history.faults.iter().any(erases) {
+        true => CONNECT_TIMEOUT,
+        false => 0,
+    }
+}
+
 /// Whether masters were admitted during `hold` by a roll call in which its client was frozen or cut
-/// off from a quorum, and in which no other client objected.
+/// off from a quorum, and in which no client with a quorum objected.
 pub(super) fn could_not_object(plan: &Plan, history: &History, hold: &Hold) -> bool {
     let (client, list) = (hold.request.client, &hold.request.list);
     let was_missed = |roll_call: RollCall| {
@@ -104,11 +120,17 @@ pub(super) fn could_not_object(plan: &Plan, history: &History, hold: &Hold) -> b
             .filter(|master| health.is_in_touch(client, **master));
 
         // An objection at the very end can cross the admission.
-        let objects = |change: &MarkerChange| {
-            (roll_call.from..roll_call.until - TIMEOUT).contains(&change.at)
-                && change.marker.is_some_and(is_quarantine)
+        let in_time = roll_call.from..roll_call.until - TIMEOUT;
+        let changes = lock(&history.markers);
+        let is_unopposed = |master: &&usize| {
+            !changes.iter().any(|change| {
+                change.server == **master
+                    && in_time.contains(&change.at)
+                    && change.marker.is_some_and(is_quarantine)
+            })
         };
-        reached.count() < quorum_of(list.len()) && !lock(&history.markers).iter().any(objects)
+        let quorum = quorum_of(list.len());
+        reached.count() < quorum && list.iter().filter(is_unopposed).count() >= quorum
     };
     roll_calls(history)
         .filter(|roll_call| roll_call.is_unopposed && roll_call.until > hold.from)
@@ -144,7 +166,13 @@ fn harmless_until(plan: &Plan, history: &History) -> Millis {
                 && at <= hold.until
         })
     };
+    // A client that is reading several markers can find one missing beside a member.
+    let splits_a_reading = |at: Millis| {
+        let is_in_flight = |sent: &Millis| (*sent..=sent + READING).contains(&at);
+        plan.masters > 1 && history.admissions.iter().any(is_in_flight)
+    };
     let is_harmless = |Fault(kind, from, _): &&Fault| match kind {
+        Kind::Flush(_) | Kind::Evict(_) if splits_a_reading(*from) => false,
         Kind::Flush(_) => strikes_all(Kind::Flush, *from) && !hits_long_hold(*from),
         Kind::Evict(_) => strikes_all(Kind::Evict, *from),
         // That client only starts late.
@@ -156,15 +184,17 @@ fn harmless_until(plan: &Plan, history: &History) -> Millis {
 }
 
 /// Whether harmless losses fail to explain that a wanted lock was free from `from` until `until`.
-/// A roll call begins only when a client notices the loss.
+/// A roll call begins only when a client notices the loss, which a running one can delay.
 pub(super) fn outlasts_roll_calls(
     plan: &Plan,
     history: &History,
     from: Millis,
     until: Millis,
 ) -> bool {
-    let strikes = |fault: &&Fault| {
-        matches!(fault.0, Kind::Flush(0) | Kind::Evict(0)) && (from..until).contains(&fault.1)
+    let strikes = |Fault(kind, at, _): &&Fault| {
+        let is_hidden = (from.saturating_sub(ROLL_CALL)..from).contains(at)
+            && time_in_roll_calls(history, *at, at + 1) > 0;
+        matches!(kind, Kind::Flush(0) | Kind::Evict(0)) && (is_hidden || (from..until).contains(at))
     };
     let losses = 1 + history.faults.iter().filter(strikes).count() as u64;
     until - from > losses * (ROLL_CALL + 2 * TIMEOUT) && until < harmless_until(plan, history)
@@ -188,8 +218,11 @@ pub(super) fn after(plan: &Plan, history: &History) -> Option<Violation> {
         ));
     }
 
+    // Only one loss after another can keep a request waiting until its limit.
     let has_failed = |call: &&Call| {
-        let error = call.error.as_ref().filter(|_| call.until < end);
+        let error = call.error.as_ref().filter(|_| {
+            call.until < end && time_in_roll_calls(history, call.from, call.until) < WAIT_LIMIT
+        });
         error.is_some_and(|error| {
             !lacks_witnesses(error) && (error.is_unreachable() || error.is_too_slow())
         })

@@ -7,6 +7,7 @@ use super::super::history::{History, Request};
 use super::super::plan::{FOREVER, INSPECTOR, Job, Millis, TIMEOUT, Usage};
 use super::super::time::{now, sleep, span, unless};
 use super::super::world::World;
+use super::roll_calls::could_not_object;
 use super::{Check, may_overlap};
 use crate::engine::Lookup;
 use crate::lock::{Held, Redlock, Status, Verdict};
@@ -91,8 +92,13 @@ async fn inspect(world: &World<'_>, redlock: &Redlock, request: &Request) {
         history.fail(Check::Report, detail);
     }
     judge_record(world, history, &status[0], began);
-    for (job, held) in holders {
-        if !held.is_held() || may_overlap(history, began) {
+    for (index, held) in holders {
+        let hold = &history.holds[index];
+        let job = hold.request.job;
+        if !held.is_held()
+            || may_overlap(history, began)
+            || could_not_object(world.plan, history, hold)
+        {
             continue;
         }
         let own = held.token().as_bytes();
@@ -170,14 +176,14 @@ fn is_past_quarantine(world: &World<'_>, master: usize, moment: Millis) -> bool 
         .is_some_and(|it| it.since.plus(quarantine(&it)) <= then)
 }
 
-/// The present holds of the resource. A quorum of another list need not be one of this list.
-fn holders(world: &World<'_>, request: &Request) -> Vec<(Job, Held)> {
+/// The present holds of the resource, by index. A quorum of another list need not be one of this list.
+fn holders(world: &World<'_>, request: &Request) -> Vec<(usize, Held)> {
     let history = world.history.borrow();
     let open = history
         .open
         .iter()
-        .map(|(index, open)| (&history.holds[*index].request, open));
-    open.filter(|(other, _)| other.competes_with(request) && other.list == request.list)
-        .map(|(other, open)| (other.job, open.held.clone()))
+        .map(|(index, open)| (*index, &history.holds[*index].request, open));
+    open.filter(|(_, other, _)| other.competes_with(request) && other.list == request.list)
+        .map(|(index, _, open)| (index, open.held.clone()))
         .collect()
 }

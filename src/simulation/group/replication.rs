@@ -188,7 +188,8 @@ impl Group {
         let old = Marker::parse(&arguments[0]).ok().filter(is_admitted);
         // A client that knew the master before may correct one that has taken it for new.
         let is_final = is_admitted(&new)
-            && (new.since > ServerTime::ZERO || state.node(index).id == FIRST_HISTORY);
+            && (new.since > ServerTime::ZERO && !new.by_roll_call
+                || state.node(index).id == FIRST_HISTORY);
         if let Some(record) = arguments.get(4) {
             let ids = str::from_utf8(record).unwrap().split(' ').skip(2);
             state.node(index).recorded = Some(ids.map(|id| id.parse().unwrap()).collect());

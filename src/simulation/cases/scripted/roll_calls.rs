@@ -1,5 +1,6 @@
 //! Who objects to a roll call, and what follows from an objection.
 
+use super::intercept::Gate;
 use super::{MOMENT, builder, connect, get, masters, next_token, until};
 use crate::Membership;
 use crate::lock::{Guard, Redlock};
@@ -285,5 +286,68 @@ fn close_ends_the_requests_that_wait_for_a_roll_call() {
             tokio::join!(biased; lock("a").try_acquire(), lock("b").acquire(), close);
         assert!(tried.unwrap_err().is_closed() && waited.unwrap_err().is_closed());
         assert!(now() < ROLL_CALL / 2);
+    });
+}
+
+#[test]
+fn a_single_try_survives_a_second_flush_at_the_end_of_its_roll_call() {
+    passes_with(&long_locks(1), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        strike_all(world, Kind::Flush).await;
+
+        let flush_again = async {
+            until_all(world, |marker| marker.state == MarkerState::Fresh).await;
+            let gate = Gate::before(world, 0, "SET a");
+            gate.reached().await;
+            strike_all(world, Kind::Flush).await;
+            gate.open();
+        };
+        let lock = redlock.lock("a").ttl(span(LONG_TTL));
+        let (tried, ()) = tokio::join!(biased; lock.try_acquire(), flush_again);
+        drop(tried.unwrap());
+    });
+}
+
+/// The flush comes just after a check of the hold, and a request takes a second to time out.
+#[test]
+fn a_silent_master_does_not_delay_an_objection() {
+    passes_with(&long_locks(3), async |world| {
+        let builder = builder(world).attempt_timeout(span(1_000));
+        let redlock = connect(world, builder).await;
+        let lock = redlock.lock("a").ttl(span(LONG_TTL)).without_watchdog();
+        let guard = lock.acquire().await.unwrap();
+        record_hold(world, &guard);
+
+        sleep(SHORT_HOLD + 5).await;
+        let cut = Kind::Cut(Link(Some(0), Some(1)), Direction::Both);
+        inject(world, cut, LONG_TTL);
+        inject(world, Kind::Delay(Link(Some(0), None), 10), LONG_TTL);
+        strike_all(world, Kind::Flush).await;
+        assert_excluded(world, &guard).await;
+    });
+}
+
+/// The lock is taken at the end of the first roll call, and the second one frees it.
+#[test]
+fn a_short_wait_survives_two_roll_calls() {
+    let plan = Plan {
+        declared_new: false,
+        ..long_locks(1)
+    };
+    passes_with(&plan, async |world| {
+        let rival = ["SET", "a", "token", "PX", "9000"].map(Vec::from);
+        world.server_of(0).call(&rival).unwrap();
+        let redlock = newcomer(world);
+        let lock = || redlock.lock("a").ttl(span(LONG_TTL));
+
+        // The second request is behind the first, and so makes no attempt that could wait.
+        let flush_again = async {
+            until_all(world, |marker| marker.by_roll_call).await;
+            sleep(MOMENT).await;
+            strike_all(world, Kind::Flush).await;
+        };
+        let first = async { drop(lock().acquire().await.unwrap()) };
+        let second = async { drop(lock().wait(span(ROLL_CALL / 2)).acquire().await.unwrap()) };
+        tokio::join!(biased; first, second, flush_again);
     });
 }
