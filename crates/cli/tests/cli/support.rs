@@ -123,10 +123,7 @@ pub(crate) fn output<A: AsRef<OsStr>>(
 
 /// Servers as a user starts them: nobody has said that they are new.
 pub(crate) fn undeclared(count: usize) -> Fleet {
-    Fleet::with(count, |_| {
-        quorumlock_masters::Server::builder().undeclared()
-    })
-    .unwrap()
+    Fleet::with(count, |_| Server::builder().undeclared()).unwrap()
 }
 
 /// The result of a finished command.

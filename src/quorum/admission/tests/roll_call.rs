@@ -52,7 +52,7 @@ fn a_commit_dates_the_marker_from_the_possible_loss() {
 
 #[test]
 fn no_commit_precedes_the_end_of_the_roll_call_by_the_servers_clock() {
-    let began = ago(ROLL_CALL - Duration::from_millis(1));
+    let began = ago(ROLL_CALL).plus(Duration::from_millis(1));
     let seen = Observation::new(facts("now"), Some(claimed(began)));
     assert_eq!(edit(Write::Commit, seen, None), None);
 }
