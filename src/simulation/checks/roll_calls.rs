@@ -93,8 +93,10 @@ pub(super) fn roll_call_allowance(plan: &Plan, history: &History, call: &Call) -
     let may_miss_the_end = time_in_roll_calls(history, since, call.until) > 0
         && !call.request.list.iter().all(is_in_touch);
 
-    time_in_roll_calls(history, call.from, call.until)
-        + if may_miss_the_end { WAIT_LIMIT } else { 0 }
+    // After each of two roll calls, a wait gets at least the time of one attempt.
+    let waited = time_in_roll_calls(history, call.from, call.until);
+    let attempts = if waited > 0 { 2 * TIMEOUT } else { 0 };
+    waited + attempts + if may_miss_the_end { WAIT_LIMIT } else { 0 }
 }
 
 /// How long a call that has met a flush may wait to learn whether a roll call follows.
