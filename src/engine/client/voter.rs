@@ -57,6 +57,9 @@ impl Voter {
             }
             Verdict::Counts | Verdict::Unwatched | Verdict::QuarantinedUntil(_) => return Ok(()),
             Verdict::Undecided { until: None } => return Err(Fault::new(FaultKind::NotAdmitted)),
+            Verdict::Undecided { until: Some(end) } if end <= now => {
+                return Err(Fault::new(FaultKind::NotAdmitted));
+            }
             Verdict::Undecided { until: Some(end) } if self.is_in_roll_call => (
                 FaultKind::NotAdmitted,
                 format!(
