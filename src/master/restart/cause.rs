@@ -10,7 +10,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// The uptime has whole seconds, so a time derived from it can be this much later than the start.
-const UPTIME_ERROR: Duration = Duration::from_secs(2);
+pub(super) const UPTIME_ERROR: Duration = Duration::from_secs(2);
 
 /// What was observed on a master when its quarantine began; see
 /// [`Fault::quarantine_cause`](crate::Fault::quarantine_cause).

@@ -5,13 +5,16 @@
 //! is about an earlier process.
 //!
 //! Such a client writes [`RunId::HIDDEN`] in its markers, and takes any other `run_id` for that of the
-//! running process. A client with `INFO` accepts such a marker while the script is loaded.
+//! running process. The first client with `INFO` fills in the real one, which is better evidence: a
+//! script survives a failover and back, and on Redis 6.0 some restarts.
 
+use super::cause::UPTIME_ERROR;
 use super::snapshot::Snapshot;
 use crate::master::ask;
-use crate::quorum::{Marker, RunId};
+use crate::quorum::{Marker, RunId, ServerTime};
 use crate::sys::random;
 use redis::Cmd;
+use std::time::Duration;
 
 /// What the scripts of a server show about its process.
 #[derive(Clone, Debug, Default)]
@@ -39,31 +42,55 @@ pub(crate) fn load() -> Cmd {
 
 impl Snapshot {
     /// Whether the `run_id` alone cannot judge the marker, or a new marker must renew the record.
-    pub(crate) fn needs_script(&self, remembered: Option<Marker>) -> bool {
+    pub(crate) fn needs_script(&self) -> bool {
         let stored = self.observation().marker;
-        self.report.run_id.is_none_or(|run_id| {
-            stored.is_some_and(|marker| marker.run_id != run_id)
-                || remembered.is_some_and(|marker| marker.run_id == RunId::HIDDEN)
-        })
+        let is_foreign = |run_id| stored.is_some_and(|marker| marker.run_id != run_id);
+        self.report.run_id.is_none_or(is_foreign)
     }
 
     /// Takes the `script` into account. `remembered` is this client's latest membership.
-    pub(crate) fn handle_script(&mut self, script: ScriptEvidence, remembered: Option<Marker>) {
+    pub(crate) fn handle_script(
+        &mut self,
+        script: ScriptEvidence,
+        remembered: Option<Marker>,
+        quarantine: Duration,
+    ) {
         if let Some(marker) = self.observation().marker {
             // A snapshot may be older than the record, and a new client then records the new process.
-            let is_handled = script.has_recorded == Some(true) && remembered != Some(marker);
+            let is_loaded = script.has_recorded == Some(true);
+            let is_handled = is_loaded && remembered != Some(marker);
             let is_stale = script.has_recorded == Some(false) || script.lacks_known && !is_handled;
 
-            let is_own = match self.report.run_id {
-                Some(_) => marker.run_id == RunId::HIDDEN && script.has_recorded == Some(true),
-                None => true,
-            };
+            let is_own = self.report.run_id.is_none()
+                || marker.run_id == RunId::HIDDEN
+                    && (is_loaded || self.predates(marker, quarantine));
             if is_own && !is_stale {
                 self.report.facts.run_id = marker.run_id;
             }
-            self.may_be_replaced = is_stale && self.report.run_id != Some(marker.run_id);
+            self.may_be_replaced = is_stale;
         }
         self.script = script;
+    }
+
+    /// Whether nothing shows that this process took over after `marker` was written. A marker is dated
+    /// back by at most one `quarantine`, or has a code instead of a time.
+    fn predates(&self, marker: Marker, quarantine: Duration) -> bool {
+        let written_by = marker.since.plus(quarantine).plus(UPTIME_ERROR);
+        let started = self.report.history.started;
+        let is_older = marker.since <= ServerTime::LONG_AGO
+            || started.is_some_and(|started| started <= written_by);
+        is_older && !self.report.facts.promoted
+    }
+
+    /// The snapshot with the server's own `run_id` and lineage, if its valid marker lacks them.
+    pub(crate) fn with_own_run_id(&self) -> Option<Self> {
+        let run_id = self.report.run_id.filter(|_| self.refusal.is_none())?;
+        let seen = self.observation();
+        let marker = seen.live_marker().filter(|it| it.run_id == RunId::HIDDEN)?;
+
+        let mut named = self.with_marker(Marker { run_id, ..marker });
+        named.report.facts.run_id = run_id;
+        (!seen.lineage_changed).then_some(named)
     }
 
     /// Whether this is the process on which this client has seen the membership `before`.

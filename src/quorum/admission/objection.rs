@@ -19,7 +19,9 @@
 //! 1. A late objection counts too: it replaces the marker of a finished roll call.
 //! 2. No objection replaces a quarantine, or a manual admission that ended one.
 
-use super::{Marker, MarkerEditor, MarkerState, Observation, RestartPolicy, Rules, ServerTime};
+use super::{
+    Marker, MarkerEditor, MarkerState, Observation, RestartPolicy, Rules, RunId, ServerTime,
+};
 
 impl<R: Rules> MarkerEditor<R> {
     /// Whether this client wants a quarantine for a server that has lost its marker.
@@ -35,7 +37,7 @@ impl<R: Rules> MarkerEditor<R> {
         remembered: Option<Marker>,
     ) -> bool {
         let overlooks =
-            |before: Marker| self.insists_on(&before, seen) && !may_follow(marker, &before);
+            |before: Marker| self.insists_on(&before, seen) && !may_follow(marker, &before, seen);
         seen.has_lost_lock && marker.is_open_to_objection() || remembered.is_some_and(overlooks)
     }
 
@@ -57,8 +59,11 @@ impl<R: Rules> MarkerEditor<R> {
 
 /// Whether `marker` is the same admission as `before`, or one that has dealt with a loss. The time
 /// zero has not: a client without the roll call writes it on any server that looks new.
-fn may_follow(marker: &Marker, before: &Marker) -> bool {
-    let is_unchanged = (marker.run_id, marker.since) == (before.run_id, before.since);
+fn may_follow(marker: &Marker, before: &Marker, seen: &Observation) -> bool {
+    // A client with `INFO` fills in a hidden `run_id`.
+    let is_completed = before.run_id == RunId::HIDDEN && seen.is_known_process == Some(true);
+    let is_unchanged =
+        marker.since == before.since && (marker.run_id == before.run_id || is_completed);
     let covers_a_loss = marker.since != ServerTime::ZERO && !marker.by_roll_call;
     marker.state == MarkerState::Member && (is_unchanged || covers_a_loss)
 }

@@ -1,5 +1,6 @@
 //! Restart detection under an ACL without `INFO`, without scripts of its own, or without the marker.
 
+use super::failover::follow;
 use super::{
     command, faults, flush, is_quarantined, marker, next_token, ordinary, quarantine_of, secs,
     until,
@@ -42,10 +43,10 @@ async fn a_crash_is_quarantined_without_info() {
     assert_eq!(cause, QuarantineCause::MissingScript);
 
     // Later clients leave the quarantine as it is, with or without `INFO`.
-    let begun = marker(&fleet[0]);
+    let since = marker(&fleet[0]).remove(2);
     quarantine_of(&ordinary(url).await).await;
     quarantine_of(&ordinary(fleet.urls()).await).await;
-    assert_eq!(marker(&fleet[0]), begun);
+    assert_eq!(marker(&fleet[0])[2], since);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,14 +71,62 @@ async fn users_with_and_without_info_share_a_master_without_a_pause() {
             urls.reverse();
         }
 
-        let first = next_token(&ordinary(urls[0].clone()).await, "a").await;
-        let admitted = marker(&fleet[0]);
-        for (turn, url) in (1..).zip([&urls[1], &urls[0], &urls[1]]) {
-            let token = next_token(&ordinary(url.clone()).await, "a").await;
-            assert_eq!(token.number(), first.number() + turn);
+        // A watchful client would object to any marker that it took for another admission.
+        let first = builder_for(urls[0].clone()).restarts(Restarts::Watchful);
+        let first = connect_with(first).await;
+        let mut last = next_token(&first, "a").await;
+        let since = marker(&fleet[0]).remove(2);
+
+        let second = ordinary(urls[1].clone()).await;
+        let third = ordinary(urls[0].clone()).await;
+        for client in [&second, &first, &third, &second] {
+            let token = next_token(client, "a").await;
+            assert!(token > last);
+            last = token;
         }
-        assert_eq!(marker(&fleet[0]), admitted);
+        assert_eq!(marker(&fleet[0])[2], since);
     }
+}
+
+/// The script's record is idle, so a cache evicts it first. An older ACL does not allow it at all.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_the_script_a_user_with_info_goes_by_the_uptime() {
+    for has_restarted in [false, true] {
+        let (fleet, url) = with_user(NOT_DANGEROUS);
+        next_token(&ordinary(url).await, "b").await;
+        command(&fleet[0], "DEL quorumlock:script");
+
+        if has_restarted {
+            // The marker is dated from the start of the roll call, and an uptime has whole seconds.
+            tokio::time::sleep(secs(2)).await;
+            command(&fleet[0], "SAVE");
+            fleet[0].restart();
+        }
+        let result = ordinary(fleet.urls()).await.lock("a").try_acquire().await;
+        assert_eq!(result.is_err(), has_restarted, "{result:?}");
+    }
+}
+
+/// A script survives that, so it must not outweigh what `INFO` shows.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_with_info_notices_a_failover_and_back_after_one_without() {
+    let (fleet, url) = with_user(NOT_DANGEROUS);
+    let (primary, replica) = (&fleet[0], &Server::start());
+    command(primary, "CONFIG SET repl-diskless-sync no");
+    command(replica, "CONFIG SET repl-diskless-sync no");
+    follow(replica, primary);
+    next_token(&ordinary(url).await, "b").await;
+    let holder = ordinary(fleet.urls()).await;
+    assert!(eventually(GENEROUS, || marker(replica) == marker(primary)).await);
+
+    command(replica, "REPLICAOF NO ONE");
+    let _detached = holder.lock("a").acquire().await.unwrap().into_parts();
+    drop(holder);
+    follow(primary, replica);
+    command(primary, "REPLICAOF NO ONE");
+
+    let cause = quarantine_of(&ordinary(fleet.urls()).await).await;
+    assert_eq!(cause, QuarantineCause::Failover);
 }
 
 /// The operator's marker comes with a new script, or the next client would quarantine the server again.
@@ -88,7 +137,7 @@ async fn an_admission_by_a_user_with_info_is_obeyed_by_those_without() {
 
     let operator = connect_with(builder_for(fleet.urls()).restarts(Restarts::Off)).await;
     operator.admit_masters(&[]).await.unwrap();
-    drop(ordinary(url).await.lock("b").try_acquire().await.unwrap());
+    drop(ordinary(url).await.lock("c").try_acquire().await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -33,7 +33,7 @@ impl AdmissionDriver {
         statistics: bool,
     ) -> Result<Snapshot, Fault> {
         if !self.engine.group(master).confirms() {
-            return self.read_with_lineage(master, statistics).await;
+            return self.read_server(master, statistics).await;
         }
 
         // A plain server can do without `INFO`, and its fault would advise the mode `off`.
@@ -200,6 +200,22 @@ impl AdmissionDriver {
         Ok(snapshot)
     }
 
+    /// Reads a master without confirmed writes, and completes the marker of a user without `INFO`.
+    async fn read_server(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
+        let may_write = self.engine.core.settings.admission.policy != RestartPolicy::ReadOnly;
+
+        // The write fails only if another client has just changed the marker.
+        loop {
+            let old = self.read_with_lineage(master, statistics).await?;
+            let Some(named) = old.with_own_run_id().filter(|_| may_write) else {
+                return Ok(old);
+            };
+            if self.write_marker(master, &old, &named).await? {
+                return Ok(named);
+            }
+        }
+    }
+
     async fn read_with_lineage(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
         let mut snapshot = self.read_with(master, None, statistics).await?;
         // Not every server is checked, because a replication ID also changes harmlessly, as when a
@@ -232,7 +248,7 @@ impl AdmissionDriver {
     async fn with_prefixed_lineage(
         &self,
         master: usize,
-        snapshot: Snapshot,
+        mut snapshot: Snapshot,
     ) -> Result<Snapshot, Fault> {
         // Beside the marker of another process, no lineage would spare the quarantine.
         let settings = &self.engine.core.settings;
@@ -240,9 +256,10 @@ impl AdmissionDriver {
             snapshot.stored[1].is_empty() && snapshot.observation().live_marker().is_some();
         let key = prefixed_record_of(LINEAGE_KEY, &settings.prefix);
         if is_missing && snapshot.report.facts.run_id == RunId::HIDDEN {
-            // Its writer could not see the lineage, and its script shows that this process is the same.
-            let lineage = snapshot.report.replication_id.clone().unwrap_or_default();
-            return Ok(self.with_lineage(master, snapshot, lineage.into()).await);
+            // No client that can see the lineage has met this marker yet.
+            let lineage = snapshot.report.replication_id.clone();
+            snapshot.stored[1] = lineage.unwrap_or_default().into();
+            return Ok(snapshot);
         }
         if !is_missing || !self.may_set(master, &key).await {
             return Ok(snapshot);
@@ -260,23 +277,13 @@ impl AdmissionDriver {
             return Ok(snapshot);
         }
 
-        Ok(self.with_lineage(master, snapshot, lineage).await)
-    }
-
-    /// Stores a missing lineage, without which other clients would start a quarantine. If that
-    /// fails, the next reading tries again.
-    async fn with_lineage(
-        &self,
-        master: usize,
-        mut snapshot: Snapshot,
-        lineage: Vec<u8>,
-    ) -> Snapshot {
-        if self.engine.core.settings.admission.policy != RestartPolicy::ReadOnly {
+        // Without the copy, other prefixes would start a quarantine. If it fails, the next reading tries again.
+        if settings.admission.policy != RestartPolicy::ReadOnly {
             let copy = ask(&[b"SET", &snapshot.keys[1], &lineage, b"NX"]);
             drop(self.engine.query(master, copy).await);
         }
         snapshot.stored[1] = lineage;
-        snapshot
+        Ok(snapshot)
     }
 
     /// Reads with the compare-and-set script, which also shows whether the ACL would allow a write.

@@ -19,7 +19,7 @@ impl AdmissionDriver {
         mut snapshot: Snapshot,
     ) -> Result<Snapshot, Fault> {
         let remembered = self.state.borrow().remembered[master];
-        if !snapshot.needs_script(remembered) {
+        if !snapshot.needs_script() {
             return Ok(snapshot);
         }
 
@@ -33,7 +33,8 @@ impl AdmissionDriver {
             }
             result => result?,
         };
-        snapshot.handle_script(script, remembered);
+        let quarantine = self.engine.core.settings.markers.config().quarantine();
+        snapshot.handle_script(script, remembered, quarantine);
 
         // A user with `INFO` has written the marker. If this fails, the next reading tries again.
         if snapshot.script_to_record().is_some()
