@@ -16,7 +16,7 @@ pub(super) fn count(deployment: &Deployment) -> Vec<Finding> {
         )
     } else if all == 1 {
         Finding::warning("count", &masters, "There is only one master.".to_owned()).with_advice(
-            "No lock can be acquired while it is down, and a new client cannot tell an emptied server from a new one.",
+            "No lock can be acquired while it is down, or quarantined after a restart.",
             &format!("Use three masters to tolerate one failure, or five to tolerate two. {CHANGING_THE_LIST}"),
         )
     } else if all % 2 == 0 {
