@@ -63,7 +63,7 @@ fn announce_waits(redlock: &Redlock) {
         _ => None,
     };
     for (number, membership) in (1..).zip(memberships) {
-        if let Some(left) = left(membership) {
+        if let Some(left) = left(membership).filter(|left| left.as_millis() > 0) {
             render::complain(&format!(
                 "waiting {} for the quarantine of master {number} to end",
                 durations::show(left)
