@@ -30,7 +30,7 @@ async fn r25_a_watchful_handle_sees_a_flush_without_a_broken_connection() {
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     let reported = faults(&error);
     assert_eq!(reported[0], Some(FaultKind::Quarantined), "{error}");
-    assert_eq!(reported[1], Some(FaultKind::NotAdmitted), "{error}");
+    assert_eq!(reported[1], Some(FaultKind::Quarantined), "{error}");
     fleet.assert_no_key("a", GENEROUS);
 }
 
