@@ -3,7 +3,7 @@
 use super::ms;
 use crate::support::calls;
 use quorumlock::{Redlock, Released, Restarts};
-use quorumlock_masters::Fleet;
+use quorumlock_masters::{Fleet, Server};
 use redis::{ConnectionInfo, IntoConnectionInfo};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn without_user_timeout(url: String) -> ConnectionInfo {
 #[tokio::test]
 #[ignore = "slow"]
 async fn case_21_what_a_hung_master_never_took_is_withdrawn() {
-    let fleet = Fleet::start(3);
+    let fleet = Fleet::with(3, |_| Server::builder().undeclared()).unwrap();
     // Restart markers would add SETs and scripts to the counts.
     let builder = Redlock::builder().masters(fleet.urls().into_iter().map(without_user_timeout));
     let client = builder.restarts(Restarts::Off).connect().await.unwrap();
