@@ -2,11 +2,10 @@
 
 use super::{command, flush, marker, ms, next_token, ordinary, secs, undeclared};
 use crate::fixture::{GENEROUS, builder_for, connect_all_with, connect_with, within};
-use crate::support::await_admission;
+use crate::support::{await_admission, block_on};
 use futures_util::future::join_all;
 use quorumlock::{Lock, Membership, Period, PeriodState, Redlock, Verdict};
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
-use std::time::{Duration, SystemTime};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_fails_on_a_server_that_is_flushed_between_tests() {
@@ -160,16 +159,16 @@ async fn without_jumps_an_unadmitted_server_starts_at_one() {
 
 #[tokio::test(start_paused = true)]
 async fn in_memory_masters_start_at_the_clock_and_run_at_most_once_jobs() {
-    let began = SystemTime::now();
     let masters = Redlock::builder().in_memory_paused(3).await.unwrap();
     assert_eq!(masters.memberships(), [Membership::Member; 3]);
 
     // The next test's masters must not start below these, however far the paused clock has run.
     tokio::time::sleep(secs(3_600)).await;
     let guard = masters.lock("a").fenced().try_acquire().await.unwrap();
-    let token = Duration::from_micros(guard.fence().unwrap().number());
-    let issued = SystemTime::UNIX_EPOCH + token;
-    assert!(began - secs(1) < issued && issued < SystemTime::now() + ms(2));
+    let next_test =
+        || block_on(async { next_token(&Redlock::in_memory(1).await.unwrap(), "a").await });
+    let next = std::thread::spawn(next_test).join().unwrap();
+    assert!((1 << 50..next.number()).contains(&guard.fence().unwrap().number()));
     assert!(!guard.fence_may_repeat());
 
     let period = Period::current(secs(86_400), secs(0))

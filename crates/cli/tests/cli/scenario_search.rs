@@ -147,8 +147,9 @@ fn the_first_variations_threaten_the_lock() {
         ("once-per --set try-once=on", "pause"),
         ("shared", "pause"),
         ("permits", "pause"),
-        ("list-one-added", "restart"),
-        ("stale-primary-confirmed", "restart"),
+        // A lock that ends within a roll call survives any restart.
+        ("list-one-added --set ttl=10s", "restart"),
+        ("stale-primary-confirmed --set ttl=10s", "restart"),
     ] {
         let found = study(&format!("search {scenario} --seeds 12 --json")).json();
         assert_eq!(row(&found, kind)["verdict"], "broken", "{scenario}");
