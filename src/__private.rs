@@ -7,7 +7,7 @@ pub use crate::config::text::{check_prefix, unquote};
 pub use crate::engine::Clearance;
 #[cfg(feature = "durations")]
 pub use crate::lock::settings;
-pub use crate::master::commands::entry::{Expiry, Removed};
+pub use crate::master::commands::entry::Removed;
 pub use crate::master::{Reason, keyspace, layout};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::front_ends::*;

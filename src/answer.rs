@@ -14,7 +14,7 @@ pub struct MasterAnswer {
     pub(crate) answer: Answer,
     /// The conflicting resource, if the master denied an acquisition.
     pub(crate) in_the_way: Option<Arc<[u8]>>,
-    /// What a forced release deleted or, if the answer is a failure, may have deleted.
+    /// The lock that a forced release deleted.
     pub(crate) removed: Option<Arc<Removed>>,
 }
 
@@ -57,10 +57,9 @@ impl MasterAnswer {
     }
 
     /// The value that a [forced release](crate::Redlock::force_release) deleted on this master:
-    /// an owner token, or whatever other string the key held.
+    /// an owner token, or a list of readers.
     pub fn removed_token(&self) -> Option<&[u8]> {
-        let removed = self.removed.as_ref()?;
-        self.answer.is_granted().then_some(&removed.value)
+        Some(&self.removed.as_ref()?.value)
     }
 
     /// The holder of the [removed token](Self::removed_token), if this master had its record.
@@ -70,7 +69,7 @@ impl MasterAnswer {
 }
 
 impl Removed {
-    /// What a forced release deleted on this master or, if its answer is a failure, may have deleted.
+    /// The lock that a forced release deleted on this master.
     pub fn of(master: &MasterAnswer) -> Option<&Self> {
         master.removed.as_deref()
     }

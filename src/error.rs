@@ -31,7 +31,7 @@ pub enum ErrorKind {
     BadInput,
     /// The master list or a setting is invalid.
     BadConfiguration,
-    /// The key has another type or no expiry, or its value is too large for a forced release.
+    /// The key has another type or no expiry or, for a forced release, is not in quorumlock's format.
     NotALock,
     /// The handle was closed, or its watchdog has died.
     Closed,

@@ -165,7 +165,7 @@ impl Error {
                 None => write!(f, "{} is held by another client", self.culprit()),
             },
             ErrorKind::NotALock if matches!(self.0.cause, Cause::Text(_)) => {
-                write!(f, "the key of {name} is not a lock")
+                write!(f, "the key of {name} is not a lock of quorumlock")
             }
             // An administrative operation, such as a repair, has an empty list of resources.
             ErrorKind::Unreachable

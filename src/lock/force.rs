@@ -3,39 +3,31 @@
 use super::handle::{Redlock, name};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
-use crate::master::commands::entry::{Expiry, Removed};
-use crate::master::{Entry, Fault, FaultKind, Keys};
+use crate::master::{Fault, FaultKind, Keys, Text};
 use crate::quorum::{Fence, Members};
 use std::sync::Arc;
-
-/// The largest value that a forced release deletes. It must keep every master's copy in memory twice,
-/// and a process that runs out of memory after the delete loses the value.
-const MAX_VALUE_MIB: usize = 64;
 
 /// # Maintenance
 /// For operators and their tools. An application that only takes locks needs none of these.
 impl Redlock {
-    /// Deletes a resource's key regardless of its holder, and returns each master's answer.
+    /// Deletes a resource's lock regardless of its holder, and returns each master's answer.
     ///
     /// This breaks mutual exclusion: a live holder continues until it detects the loss. It is meant
     /// for an operator who knows that the holder is gone. `Granted` means deleted, `Denied` no such
     /// key. [`MasterAnswer::removed_holder`] says whose lock it was.
     ///
-    /// **It deletes any string under that key, including application data**, since another library's
-    /// lock can have any value, with or without an expiry. [`MasterAnswer::removed_token`] returns
-    /// the deleted value, also in the [answers of an error](Error::masters).
+    /// It deletes only this library's locks: keys that expire, and hold a generated token or a list
+    /// of readers. Another library's lock looks like application data, so delete that with `DEL`.
     ///
-    /// It reads the key first. A master that does not answer that read gets no delete, so its answer
-    /// is `Failed` and it keeps whatever it has. A large value may need a longer
-    /// [timeout](crate::Builder::attempt_timeout).
+    /// It reads the key first. A master that fails that read, or has another value, gets no delete,
+    /// and its answer is `Failed`.
     ///
     /// # Errors
     /// - [`ErrorKind::BadInput`]: an invalid resource name.
-    /// - [`ErrorKind::NotALock`]: a master has a value there that is not a string, or is larger than
-    ///   64 MiB; nothing was deleted.
-    /// - [`ErrorKind::Unreachable`]: no quorum answered. Nothing was deleted if a group's replicas
-    ///   were already silent, or if no master answered the read. Otherwise the key may be gone. The
-    ///   error's text says which.
+    /// - [`ErrorKind::NotALock`]: a master has another value there, and no lock of ours can be freed
+    ///   on a quorum without it. Nothing was deleted.
+    /// - [`ErrorKind::Unreachable`]: no quorum answered the read, and nothing was deleted; or none
+    ///   answered the delete, and the lock may be gone. The error's text says which.
     ///
     /// # Cancel safety
     /// If the future is dropped, the key may still be deleted.
@@ -48,54 +40,55 @@ impl Redlock {
         let key = core.key_of(&resource)?;
         core.voters().await?;
 
-        // Read first, so that nothing is deleted that could not be returned.
-        let entries = core
-            .read_value(Arc::clone(&key), self.read_timeout())
+        // Read first, so that a call that cannot succeed changes nothing.
+        let found = core
+            .find_own_lock(Arc::clone(&key), self.read_timeout())
             .await?;
-        let answer = |entry: Entry| entry.map_or_else(Answer::Failed, |_| Answer::Unanswered);
-        let mut answers = core.label(entries.iter().cloned().map(answer).collect());
+        let usable: Members = (0..found.len())
+            .filter(|&master| found[master].is_ok())
+            .collect();
+        let has_quorum = usable.len() >= core.quorum();
+        let has_lock = found.iter().any(|result| matches!(result, Ok(true)));
+        let has_data = (found.iter().filter_map(|result| result.as_ref().err()))
+            .any(|fault| fault.kind() == FaultKind::WrongType);
 
         let error = |kind, answers| Error::of_masters(kind, Keys::One(resource), answers);
-        if let Some(cause) = describe_oversized(&answers, &entries) {
-            return Err(error(ErrorKind::NotALock, answers).because(&cause));
-        }
-
-        // Any other master would run the delete too, and its reply with the value would be just as late.
-        let answered: Members = (0..entries.len())
-            .filter(|&master| is_answered(&entries[master]))
-            .collect();
-
-        let has_fault = |answers: &[MasterAnswer], kind| faults(answers).any(|fault| fault == kind);
-        let has_quorum =
-            |answers: &[MasterAnswer]| answers.len() - faults(answers).count() >= core.quorum();
-
-        // A primary without its replicas would run the delete, although that cannot succeed.
-        let is_futile = has_fault(&answers, FaultKind::Unconfirmed) && !has_quorum(&answers);
-        let outcome = if is_futile || has_fault(&answers, FaultKind::WrongType) {
-            "nothing was deleted"
-        } else if answered.is_empty() {
-            match has_fault(&answers, FaultKind::Timeout) {
-                true => {
-                    "nothing was deleted, because no master answered the read that precedes the \
-                     delete; a large value or a slow network needs a longer `Builder::attempt_timeout`"
-                }
-                false => "nothing was deleted",
-            }
-        } else {
-            answers = core
-                .force_release(key, answered, entries.iter().any(is_large))
-                .await?;
-            merge_first_read(&mut answers, entries);
-            "the key may be gone on any master that the delete has reached"
+        let first_answers = || {
+            let answer = |result: &Result<bool, Fault>| match result {
+                Ok(false) if !has_data => Answer::Denied,
+                Ok(_) => Answer::Unanswered,
+                Err(fault) => Answer::Failed(fault.clone()),
+            };
+            core.label(found.iter().map(answer).collect())
         };
 
-        if has_fault(&answers, FaultKind::WrongType) {
-            Err(error(ErrorKind::NotALock, answers))
-        } else if has_quorum(&answers) {
-            Ok(answers)
-        } else {
-            Err(error(ErrorKind::Unreachable, answers).with_notes(&[outcome]))
+        // Data on a minority must not keep a stuck lock in place, so only that master is left out.
+        if has_data && !(has_lock && has_quorum) {
+            let cause = format!(
+                "nothing was deleted. Only if it is a lock whose holder has stopped, such as \
+                 another library's, delete the key {:?} with `DEL` on each master",
+                Text(&key)
+            );
+            return Err(error(ErrorKind::NotALock, first_answers()).because(&cause));
         }
+        if !has_quorum {
+            let note = "nothing was deleted";
+            return Err(error(ErrorKind::Unreachable, first_answers()).with_notes(&[note]));
+        }
+
+        let mut answers = core.force_release(key, usable).await?;
+        for (master, result) in answers.iter_mut().zip(found) {
+            if let Err(fault) = result {
+                master.answer = Answer::Failed(fault.followed_by("it got no delete"));
+            }
+        }
+
+        let has_answered = |master: &&MasterAnswer| master.answer().fault_kind().is_none();
+        if answers.iter().filter(has_answered).count() >= core.quorum() {
+            return Ok(answers);
+        }
+        let note = "the lock may be gone on any master that the delete has reached";
+        Err(error(ErrorKind::Unreachable, answers).with_notes(&[note]))
     }
 
     /// Ensures that the resource's next fencing token is greater than `seen`.
@@ -120,59 +113,4 @@ impl Redlock {
         }
         Err(core.error(ErrorKind::Unreachable, &Keys::One(resource), answers))
     }
-}
-
-/// Whether the value may take long to arrive. No token or list of readers is this large.
-fn is_large(entry: &Entry) -> bool {
-    matches!(entry, Ok(Some((value, _))) if value.len() > 16 * 1_024)
-}
-
-/// Names the first master whose value exceeds the limit.
-fn describe_oversized(answers: &[MasterAnswer], entries: &[Entry]) -> Option<String> {
-    answers.iter().zip(entries).find_map(|(master, entry)| {
-        let (value, _) = entry.as_ref().ok()?.as_ref()?;
-        (value.len() > MAX_VALUE_MIB << 20).then(|| {
-            format!(
-                "its value on master {} ({}) has {} bytes, and a forced release deletes at most \
-                 {MAX_VALUE_MIB} MiB; nothing was deleted",
-                master.index() + 1,
-                master.address(),
-                value.len()
-            )
-        })
-    })
-}
-
-/// An error reply is an answer too: a user may be allowed to delete what it cannot read in full.
-fn is_answered(entry: &Entry) -> bool {
-    entry.as_ref().err().is_none_or(Fault::is_server_answer)
-}
-
-/// Completes the answers to the delete where only the first read says anything.
-fn merge_first_read(answers: &mut [MasterAnswer], entries: Vec<Entry>) {
-    for (master, entry) in answers.iter_mut().zip(entries) {
-        let is_reply_lost =
-            matches!(master.answer(), Answer::Failed(fault) if !fault.is_server_answer());
-        let was_asked = is_answered(&entry);
-
-        match entry {
-            Err(fault) if !was_asked => {
-                let fault = fault.followed_by("its key is unknown, so it got no delete");
-                master.answer = Answer::Failed(fault);
-            }
-            // It may have deleted its value, so the first read may be the only copy.
-            Ok(Some((value, ttl))) if is_reply_lost => {
-                master.removed = Some(Arc::new(Removed {
-                    value,
-                    expiry: ttl.map_or(Expiry::Never, Expiry::After),
-                    holder: None,
-                }));
-            }
-            _ => {}
-        }
-    }
-}
-
-fn faults(answers: &[MasterAnswer]) -> impl Iterator<Item = FaultKind> {
-    (answers.iter()).filter_map(|master| master.answer().fault_kind())
 }

@@ -27,6 +27,14 @@ impl Token {
         Self(Arc::from(str::from_utf8(&text).unwrap_or_default()))
     }
 
+    /// Whether a stored value has the format of a [generated](Self::from_random_bytes) token.
+    pub fn is_generated(value: &[u8]) -> bool {
+        value.len() == 32
+            && value.iter().all(|digit| HEX.contains(digit))
+            && value[12] == b'4'
+            && b"89ab".contains(&value[16])
+    }
+
     /// Makes a generated token a reader's. The prefix lets any process extend or release a shared lock
     /// by its token alone.
     #[must_use]

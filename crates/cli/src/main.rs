@@ -94,7 +94,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
             })),
         Action::Release(args) => runtime
             .block_on(session::run_read_only(&settings, async |redlock| {
-                commands::release::release(redlock, &settings, &args).await
+                commands::release::release(redlock, &args).await
             })),
         Action::RaiseFence(args) => runtime
             .block_on(session::run_read_only(&settings, async |redlock| {

@@ -68,8 +68,6 @@ pub(crate) enum Command {
     One(Box<Cmd>),
     /// Answered by an array, with each error in its command's position.
     Many(Vec<Cmd>),
-    /// As `Many`, for a reply that may be large, and so take its whole timeout to arrive.
-    Large(Vec<Cmd>),
     /// As `Many`, but it fails unless the check succeeds after it.
     Checked(Vec<Cmd>, Option<Arc<AdmissionCheck>>),
 }
@@ -143,16 +141,6 @@ pub(super) enum Section {
 }
 
 impl Request {
-    /// How long its reply may be under way, which looks like silence, before the socket is suspected.
-    ///
-    /// A new socket would start the transfer again. That is worth trying while the request can be repeated.
-    pub(super) fn transfer_time(&self) -> Duration {
-        match self.command {
-            Command::Large(_) if self.replay != Replay::Always => self.timeout.unwrap_or_default(),
-            _ => Duration::ZERO,
-        }
-    }
-
     pub(super) fn claim(&self) -> Option<&Arc<Claim>> {
         match &self.command {
             Command::Acquire { claim, .. }
@@ -164,7 +152,6 @@ impl Request {
             | Command::Spread(_)
             | Command::One(_)
             | Command::Many(_)
-            | Command::Large(_)
             | Command::Checked(..) => None,
         }
     }
@@ -224,14 +211,12 @@ impl Request {
             Command::Delete { .. } => Reply::Deleted(parse::delete(&result)),
             Command::Raise(_) => Reply::Raised(parse::raised(&result)),
             Command::Spread(_) => Reply::Spread(parse::raised(&result)),
-            Command::Record(_)
-            | Command::One(_)
-            | Command::Many(_)
-            | Command::Large(_)
-            | Command::Checked(..) => Reply::Number(result.map(|value| match value {
-                Value::Int(number) => Some(number),
-                _ => None,
-            })),
+            Command::Record(_) | Command::One(_) | Command::Many(_) | Command::Checked(..) => {
+                Reply::Number(result.map(|value| match value {
+                    Value::Int(number) => Some(number),
+                    _ => None,
+                }))
+            }
         }
     }
 
@@ -277,7 +262,7 @@ impl Request {
             | Command::Extend { .. }
             | Command::Raise(_)
             | Command::Spread(_) => true,
-            Command::One(_) | Command::Many(_) | Command::Large(_) | Command::Checked(..) => {
+            Command::One(_) | Command::Many(_) | Command::Checked(..) => {
                 matches!(self.reply_to, ReplyTo::Task(_))
             }
             Command::Recreate { .. } | Command::Delete { .. } | Command::Record(_) => false,
@@ -358,7 +343,7 @@ impl Request {
                 holder::sync(&claim.keys, &claim.token, record)
             }
             Command::Raise(cmd) | Command::Spread(cmd) | Command::One(cmd) => Cmd::clone(cmd),
-            Command::Many(cmds) | Command::Large(cmds) | Command::Checked(cmds, _) => {
+            Command::Many(cmds) | Command::Checked(cmds, _) => {
                 return out.extend_from_slice(cmds);
             }
         };
@@ -370,7 +355,7 @@ impl Request {
         if let Some(held) = &self.held {
             return Ok(held.reply.clone());
         }
-        if let Command::Many(_) | Command::Large(_) | Command::Checked(..) = self.command {
+        if let Command::Many(_) | Command::Checked(..) = self.command {
             return Ok(Value::Array(values.collect()));
         }
         let result = into_result(values.next());

@@ -76,10 +76,10 @@ queries! {
     FindLeader = find_leader(key: Key) -> Lookup;
     /// Judges the answers that `masters` have given `since` then. The result is indexed by master.
     Assess = assess(masters: Members, since: Moment) -> Vec<Trust>;
-    /// Reads `key` on every master, whatever the size of its value.
-    ReadValue = read_value(key: Key, timeout: Duration) -> Vec<Entry>;
-    /// Deletes `key` on `masters`. With `is_large`, a socket that seems silent is not replaced before the timeout.
-    ForceRelease = force_release(key: Key, masters: Members, is_large: bool) -> Vec<MasterAnswer>;
+    /// Asks every master whether it has one of our locks under `key`.
+    FindOwnLock = find_own_lock(key: Key, timeout: Duration) -> Vec<Result<bool, Fault>>;
+    /// Deletes our lock under `key` on `masters`, whoever holds it.
+    ForceRelease = force_release(key: Key, masters: Members) -> Vec<MasterAnswer>;
     RaiseCounter = raise_counter(key: Key, value: Fence) -> Vec<Answer>;
     PeriodRound = period_round(key: Key, start: PeriodStart, check: PeriodCheck) -> Vec<Result<PeriodReply, Fault>>;
     DeletePeriod = delete_period(key: Key) -> Vec<Result<Option<Vec<u8>>, Fault>>;

@@ -1,7 +1,7 @@
 //! Commands that read or delete a key regardless of its holder, and their replies.
 
 use super::parse::into_result;
-use crate::master::{Fault, FaultKind, Holder, ask, holder_record_of};
+use crate::master::{Fault, FaultKind, Holder, Script, ask, holder_record_of};
 use crate::quorum::wait::waiter::Found;
 use crate::quorum::{Readers, holder_of};
 use redis::{Cmd, Value};
@@ -95,7 +95,7 @@ pub(crate) fn parse(replies: &mut impl Iterator<Item = Value>) -> Entry {
     }
 }
 
-/// Parses the reply to [`Script::Existing`](crate::master::Script::Existing): the indexes of the keys that exist.
+/// Parses the reply to [`Script::Existing`]: the indexes of the keys that exist.
 pub(crate) fn parse_existing(reply: Option<Value>) -> Result<Vec<usize>, Fault> {
     let index = |value| match value {
         Value::Int(one_based @ 1..) => usize::try_from(one_based - 1).ok(),
@@ -106,67 +106,61 @@ pub(crate) fn parse_existing(reply: Option<Value>) -> Result<Vec<usize>, Fault> 
     indexes.ok_or_else(|| unexpected("EVAL"))
 }
 
-/// Deletes a lock and its holder record. It reads both first, since the lock may have changed hands.
-pub(crate) fn remove(key: &[u8]) -> [Cmd; 5] {
-    let record = holder_record_of(key);
-    [
-        ask(&[b"GET", &record]),
-        ask(&[b"GET", key]),
-        ask(&[b"PTTL", key]),
-        ask(&[b"DEL", key]),
-        ask(&[b"DEL", &record]),
-    ]
+/// Reads the lock under `key`, and deletes nothing. Data of any size stays on the server.
+pub(crate) fn find_own(key: &[u8]) -> Cmd {
+    Script::Force.eval([key].iter())
 }
 
-/// What a key held when a forced release last read it.
+/// Deletes one of our locks and its holder record, which an ACL may forbid. The script judges the
+/// value again, since it may have changed.
+pub(crate) fn remove(key: &[u8]) -> [Cmd; 3] {
+    let record = holder_record_of(key);
+    let mut delete = find_own(key);
+    delete.arg("delete");
+    [ask(&[b"GET", &record]), delete, ask(&[b"DEL", &record])]
+}
+
+/// One of our locks, as a forced release found it.
 #[derive(Debug)]
 pub struct Removed {
-    /// A lock's token, or any other string.
+    /// A token, or a list of readers.
     pub value: Vec<u8>,
-    /// When it would have expired.
-    pub expiry: Expiry,
+    /// The time until it would have expired.
+    pub ttl_left: Duration,
     /// The holder, if a record named this value.
     pub holder: Option<Holder>,
 }
 
-/// The expiry of a [`Removed`] value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Expiry {
-    /// It had this much time left.
-    After(Duration),
-    /// It had none.
-    Never,
-    /// The master did not reveal it.
-    Unknown,
+/// Parses the reply to [`find_own`]. Anything but one of our locks is [`FaultKind::WrongType`].
+pub(crate) fn parse_own(reply: Option<Value>) -> Result<Option<Removed>, Fault> {
+    match into_result(reply)? {
+        Value::Nil => Ok(None),
+        Value::Int(0) => Err(Fault::with_detail(
+            FaultKind::WrongType,
+            "it is not in quorumlock's format, or never expires",
+        )),
+        Value::Array(items) => match &items[..] {
+            [Value::BulkString(value), Value::Int(millis)] => Ok(Some(Removed {
+                value: value.clone(),
+                ttl_left: Duration::from_millis(millis.unsigned_abs()),
+                holder: None,
+            })),
+            _ => Err(unexpected("EVAL")),
+        },
+        _ => Err(unexpected("EVAL")),
+    }
 }
 
-/// Parses the replies to [`remove`]: whether the key was deleted, and what it held.
+/// Parses the replies to [`remove`]: the lock that was deleted, if there was one.
 pub(crate) fn parse_removal(
     mut replies: impl Iterator<Item = Value>,
-) -> Result<(bool, Option<Removed>), Fault> {
-    let mut text = || match replies.next() {
-        Some(Value::BulkString(bytes)) => Some(bytes),
-        _ => None,
-    };
-    let record = text();
-    let value = text();
-    let expiry = match replies.next() {
-        Some(Value::Int(-1)) => Expiry::Never,
-        Some(Value::Int(millis @ 0..)) => {
-            Expiry::After(Duration::from_millis(millis.unsigned_abs()))
-        }
-        _ => Expiry::Unknown,
-    };
-
-    let removed = value.map(|value| Removed {
-        holder: record.and_then(|record| Holder::parse(&record, &value)),
-        value,
-        expiry,
-    });
-    match into_result(replies.next())? {
-        Value::Int(deleted) => Ok((deleted != 0, removed)),
-        _ => Err(unexpected("DEL")),
+) -> Result<Option<Removed>, Fault> {
+    let record = replies.next();
+    let mut removed = parse_own(replies.next())?;
+    if let (Some(lock), Some(Value::BulkString(record))) = (&mut removed, record) {
+        lock.holder = Holder::parse(&record, &lock.value);
     }
+    Ok(removed)
 }
 
 fn unexpected(command: &str) -> Fault {

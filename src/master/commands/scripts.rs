@@ -76,6 +76,9 @@ scripts! {
     /// KEYS: locks. ARGV: token, and any second value to publish. Deletes the keys that hold the
     /// token, even if another key fails. Returns 1 if all did, otherwise 0.
     DeleteAll = "delete_all",
+    /// KEYS: lock. ARGV: any value to delete it. Returns its value and remaining TTL, or nil. Returns 0,
+    /// and deletes nothing, unless the key expires and holds a generated token or a list of readers.
+    Force = "force",
     /// KEYS: queue. ARGV: id, channel prefix, lease, maximum length, and the time waited unless the
     /// caller leaves; then optionally how many waiters may share the lock. Notifies a new first in line.
     /// Returns 1 if a waiter is ahead of the caller or, if it leaves, if one remains. Otherwise 0.

@@ -13,7 +13,7 @@ const HEADING: &str = "quorumlock:shared";
 const CHANNEL: &str = "quorumlock:free:";
 
 /// The queue has tests of its own. `Existing`, `MaySet` and `MayList` write nothing.
-const SCRIPTS: [Script; 21] = [
+const SCRIPTS: [Script; 22] = [
     Script::AcquireAll,
     Script::AcquireFenced,
     Script::AcquireAllFenced,
@@ -25,6 +25,7 @@ const SCRIPTS: [Script; 21] = [
     Script::Delete,
     Script::Release,
     Script::DeleteAll,
+    Script::Force,
     Script::Holder,
     Script::Readers,
     Script::Period,

@@ -7,7 +7,7 @@ use super::super::Script;
 use super::floors;
 use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::master::commands::holder;
-use crate::quorum::{Fence, ServerTime, Stored};
+use crate::quorum::{Fence, Readers, ServerTime, Stored, Token};
 use redis::Value;
 
 /// A script's `KEYS` and `ARGV`.
@@ -56,6 +56,7 @@ pub(super) fn run(
                 }
             })
         }
+        Script::Force => force(store, call),
         Script::Queue => super::queue::update(store, call, now.as_millis(), published),
         Script::Holder => sync_holder(store, call, |key| {
             published.push(message(&holder::changes_of(key)))
@@ -106,6 +107,28 @@ pub(super) fn run_batch(
         run(store, script, &call, now, published).unwrap_or_else(ErrorReply::into_value)
     };
     Ok(Value::Array((0..count).map(result).collect()))
+}
+
+fn force(store: &mut Store, call: &Call<'_>) -> Answer {
+    let [key] = call.keys else {
+        return Err(ErrorReply::new("ERR too few arguments"));
+    };
+    let Some(value) = store.get(key)?.map(<[u8]>::to_vec) else {
+        return Ok(Value::Nil);
+    };
+
+    let ttl = store.ms_left(key);
+    if ttl < 0 || !(Token::is_generated(&value) || Readers::parse(&value).is_some()) {
+        return Ok(Value::Int(0));
+    }
+
+    if !call.args.is_empty() {
+        store.delete(key);
+    }
+    Ok(Value::Array(vec![
+        Value::BulkString(value),
+        Value::Int(ttl),
+    ]))
 }
 
 /// Unlike the script, this accepts any future period, so that tests can choose the date.

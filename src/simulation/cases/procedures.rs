@@ -183,25 +183,30 @@ fn a_forced_release_deletes_only_on_masters_that_answer() {
             let masters = world.masters();
             Vec::from_iter(masters.map(|(_, server)| server.call(&words).unwrap()))
         };
-        on_each(&["SET", "data", "3 pears"]);
+        let token = "00112233445546778899aabbccddeeff";
+        on_each(&["SET", "stuck", token, "PX", "60000"]);
+        on_each(&["SET", "data", "3 pears", "PX", "60000"]);
 
         // A client holds `r0`, and the checks would see its rival get in.
         sleep_until(1_100).await;
-        for name in ["data", "r0"] {
+        for name in ["stuck", "r0"] {
             let error = redlock.force_release(name).await.unwrap_err();
             assert!(error.to_string().contains("nothing was deleted"), "{error}");
         }
 
         sleep_until(5_100).await;
+        let answers = redlock.force_release("stuck").await.unwrap();
+        assert_eq!(answers[1].removed_token(), Some(token.as_bytes()));
+        assert_eq!(
+            on_each(&["GET", "stuck"]),
+            [Value::BulkString(token.into()), Value::Nil, Value::Nil]
+        );
+
+        let error = redlock.force_release("data").await.unwrap_err();
+        assert_eq!(error.kind(), crate::ErrorKind::NotALock, "{error}");
         assert_eq!(
             on_each(&["GET", "data"]),
             vec![Value::BulkString(b"3 pears".into()); 3]
-        );
-        let answers = redlock.force_release("data").await.unwrap();
-        assert_eq!(answers[1].removed_token(), Some(&b"3 pears"[..]));
-        assert_eq!(
-            on_each(&["GET", "data"]),
-            [Value::BulkString(b"3 pears".into()), Value::Nil, Value::Nil]
         );
     });
 }

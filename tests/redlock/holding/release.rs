@@ -127,9 +127,9 @@ async fn a_release_that_nobody_answers_is_an_error_in_time() {
     );
 }
 
-/// A key of another type may be application data, so no master deletes it.
+/// Any value but our own may be application data, so no master deletes it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forced_release_deletes_no_other_type() {
+async fn a_forced_release_deletes_no_data() {
     let fleet = Fleet::start(3);
     let redlock = connect_all(fleet.urls()).await;
     fleet[0].command(&["HSET", "cart", "item", "1"]).unwrap();
@@ -138,8 +138,9 @@ async fn a_forced_release_deletes_no_other_type() {
     assert_eq!(error.kind(), ErrorKind::NotALock, "{error}");
     assert!(fleet[0].exists("cart") && fleet[1].exists("cart"));
     fleet[0].command(&["DEL", "cart"]).unwrap();
-    redlock.force_release("cart").await.unwrap();
-    assert!(!fleet[1].exists("cart"));
+    let error = redlock.force_release("cart").await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::NotALock, "{error}");
+    assert!(fleet[1].exists("cart"));
 }
 
 /// A quorum has just disconnected, and reconnecting hangs. The remaining master still gets its

@@ -192,7 +192,9 @@ fn a_forced_release_wakes_those_who_wait() {
         let reported = || fleet.iter().map(|server| calls(server, "publish"));
         operator.force_release("a").await.unwrap();
         assert!(reported().all(|count| count == 0));
-        set_foreign_lock(&fleet, "a", Duration::from_secs(30));
+        let stuck = operator.lock("a").ttl(Duration::from_secs(30));
+        drop(stuck.acquire().await.unwrap().into_parts());
+        fleet.assert_key_on_all("a", SOON);
         let waiting = tokio::spawn(redlock.lock("a").acquire());
         listening(&redlock).await;
         operator.force_release("a").await.unwrap();

@@ -195,19 +195,16 @@ Release a previously acquired lock.
 76 if the lock was already lost. --force deletes it regardless of its owner,
 and says who that was. Of a semaphore, it deletes only the permit in --slot.
 
---force deletes any string, since another library's lock can have any value. If
-that is not in quorumlock's format, it may have been application data, so it is
-printed in full, with its expiry, as a command that restores it. That waits for
-a slow reader of standard error. It reads the key first: a master that does not
-answer within --timeout gets no delete, and its key is reported as unknown. If
-it reads a value above 64 MiB, nothing is deleted, and the exit status is 1.
+--force deletes only quorumlock's own locks. Another library's lock looks like
+application data, so for any other value nothing changes, and the exit status
+is 1. Delete such a lock with DEL. It reads the key first, and deletes nothing
+unless a quorum answers. A master that misses that read keeps its key.
 
 With --json: {resource, released}. --force adds holder, if known, and masters,
 where granted means deleted and denied means no such key; released is false if
 no master had it. If masters may have lost the lock, verdict is then unknown,
-and the exit status is that of status. A master that deleted a value, or failed
-and may have, has removed: {value, ttl_ms, may_be_data}, also in an error. value
-is value_base64 if it is not UTF-8, and ttl_ms is null without an expiry.";
+and the exit status is that of status. A master that deleted a lock has
+removed: {value, ttl_ms}, also in an error.";
 
 pub(crate) const RELEASE_EXAMPLES: &str = "\
 Examples:

@@ -14,7 +14,6 @@ use quorumlock::{Fault, FaultKind, MasterAddress};
 
 use crate::client::settings::Settings;
 use crate::output::failure::Failure;
-use crate::output::holder::is_own_token;
 use crate::output::names;
 
 /// One entry of the list of masters.
@@ -315,7 +314,7 @@ impl Connection {
 /// Whether the first 33 bytes of a value are a token of this library, or the start of another of its
 /// lock values.
 fn is_own_lock(start: &[u8]) -> bool {
-    start.starts_with(RESERVED_PREFIX) || is_own_token(start)
+    start.starts_with(RESERVED_PREFIX) || quorumlock::quorum::Token::is_generated(start)
 }
 
 /// Why a scan ended. Of several scans, the greatest counts.

@@ -5,23 +5,16 @@
 
 use std::fmt::Display;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
-use std::os::fd::AsFd;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::thread::Builder;
 use std::time::Duration;
 
 use anstream::{AutoStream, ColorChoice};
-use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::Value;
-use tokio::sync::oneshot;
 
 use crate::output::failure::Failure;
 use crate::output::sanitize::{self, redact};
 use crate::sys::exit::Exit;
-
-/// Whether a write to a full non-blocking stream waits for its reader, instead of failing.
-static WAITS_FOR_READERS: AtomicBool = AtomicBool::new(false);
 
 /// A subcommand's result.
 #[derive(Debug)]
@@ -111,32 +104,6 @@ pub(crate) fn err(text: &str) {
     }
 }
 
-/// As [`err`], for a long text that has no terminal controls.
-pub(crate) fn err_escaped(text: impl Display + Clone + Send + 'static) {
-    drop(with_write_timeout(move || {
-        write_line(io::stderr().lock(), text)
-    }));
-}
-
-/// As [`err_escaped`], for a line that must not be cut off, however long its reader takes.
-///
-/// The write runs on another thread, so that a signal can still end the command. As with any
-/// message, a stream that is closed or broken does not change the exit status.
-pub(crate) async fn err_in_full(text: impl Display + Clone + Send + 'static) {
-    let write = move || drop(write_line(io::stderr().lock(), text));
-    let copy = write.clone();
-    let (sender, done) = oneshot::channel();
-
-    let thread = Builder::new().spawn(move || {
-        copy();
-        sender.send(()).unwrap_or_default();
-    });
-    match thread {
-        Ok(_) => drop(done.await),
-        Err(_) => write(),
-    }
-}
-
 /// Runs a blocking write on another thread; `None` if it times out.
 pub(crate) fn with_write_timeout<T: Send + 'static>(
     operation: impl FnOnce() -> T + Clone + Send + 'static,
@@ -167,9 +134,8 @@ pub(crate) fn out(text: &str) -> io::Result<()> {
     }
 }
 
-/// Writes as it serializes, since escaping can make a large value six times as large.
 fn out_json(value: &Value) -> io::Result<()> {
-    let mut stdout = BufWriter::new(Blocking(io::stdout().lock()));
+    let mut stdout = BufWriter::new(io::stdout().lock());
     sanitize::write_json(&mut stdout, value)?;
     writeln!(stdout)?;
     stdout.flush()
@@ -184,41 +150,8 @@ pub(crate) fn clear() {
     }
 }
 
-fn write_line(stream: impl Write + AsFd, text: impl Display) -> io::Result<()> {
-    let mut stream = BufWriter::new(Blocking(stream));
+fn write_line(stream: impl Write, text: impl Display) -> io::Result<()> {
+    let mut stream = BufWriter::new(stream);
     writeln!(stream, "{text}")?;
     stream.flush()
-}
-
-/// Keeps all further output whole, even if another process has made its stream non-blocking.
-pub(crate) fn wait_for_readers() {
-    WAITS_FOR_READERS.store(true, Ordering::Relaxed);
-}
-
-/// A stream that obeys [`wait_for_readers`].
-struct Blocking<W>(W);
-
-impl<W: AsFd> Blocking<W> {
-    fn retry<T>(&mut self, operation: impl Fn(&mut W) -> io::Result<T>) -> io::Result<T> {
-        let waits = WAITS_FOR_READERS.load(Ordering::Relaxed);
-        loop {
-            match operation(&mut self.0) {
-                Err(error) if waits && error.kind() == ErrorKind::WouldBlock => {
-                    // The next attempt reports any error.
-                    poll(&mut [PollFd::new(&self.0, PollFlags::OUT)], None).unwrap_or_default();
-                }
-                result => return result,
-            }
-        }
-    }
-}
-
-impl<W: Write + AsFd> Write for Blocking<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.retry(|stream| stream.write(bytes))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.retry(W::flush)
-    }
 }

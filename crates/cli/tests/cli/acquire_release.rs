@@ -70,20 +70,16 @@ fn a_lock_is_acquired_extended_and_released_by_separate_commands() {
 }
 
 #[test]
-fn a_foreign_lock_is_left_alone_unless_forced() {
+fn a_foreign_lock_is_left_alone_even_if_forced() {
     let fleet = Fleet::start(3);
     steal(&fleet, "k", Duration::from_secs(60));
     output(on(&fleet), words("release k --token mine")).expect(76);
     output(on(&fleet), words("extend k --token mine --ttl 1s")).expect(76);
     output(on(&fleet), words("acquire k --ttl 10s --no-wait")).expect(75);
     output(on(&fleet), words("acquire k --ttl 10s --wait 1s")).expect(75);
-    assert_eq!(fleet[1].get("k"), Some(b"a-thief".to_vec()));
     let said = output(on(&fleet), words("release k --force --json"));
-    assert_eq!(
-        keys(&said.expect(0).json()),
-        ["masters", "released", "resource"]
-    );
-    fleet.assert_no_key("k", SOON);
+    assert_eq!(said.expect(1).json()["error"]["kind"], "not_a_lock");
+    assert_eq!(fleet[1].get("k"), Some(b"a-thief".to_vec()));
 }
 
 #[test]

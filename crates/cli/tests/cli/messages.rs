@@ -137,7 +137,7 @@ fn a_forced_release_says_whether_there_was_a_lock() {
     assert!(said.expect(0).err.contains("was not locked"), "{said:?}");
     let json = output(on(&fleet), words("release k --force --json"));
     assert_eq!(json.expect(0).json()["released"], false);
-    steal(&fleet, "k", Duration::from_secs(60));
+    output(on(&fleet), words("acquire k --ttl 1m")).expect(0);
     let json = output(on(&fleet), words("release k --force --json"));
     assert_eq!(json.expect(0).json()["released"], true);
 }

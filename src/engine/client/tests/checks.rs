@@ -110,7 +110,6 @@ fn a_group_confirms_whatever_would_be_unsafe_from_a_former_primary() {
         (Command::Spread(ping().into()), false, true),
         (Command::one(ping()), true, true),
         (Command::Many(vec![ping()]), true, true),
-        (Command::Large(vec![ping()]), true, true),
         (Command::Checked(vec![ping()], None), true, true),
         (Command::one(ping()), false, false),
     ] {
