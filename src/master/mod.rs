@@ -39,6 +39,7 @@ pub(crate) use net::subscriber::{Push, Subscriber};
 pub(crate) use quoted::{Quoted, Text};
 pub use restart::cause::QuarantineCause;
 pub(crate) use restart::check::{AdmissionCheck, MarkerCheck};
+pub(crate) use restart::evicted::EvictionWatch;
 pub(crate) use restart::marker::{ServerReport, own_time, server_time, swap, swapped, time_or_own};
 #[cfg(any(test, fuzzing))]
 pub(crate) use {net::connect::field as info_field, net::subscriber::parse_push};

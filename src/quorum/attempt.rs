@@ -203,6 +203,14 @@ impl<R: FenceRules> Attempt<R> {
             Round::Fenced(round) => Some(round),
         }
     }
+
+    #[cfg(feature = "client")]
+    pub(crate) fn fencing_mut(&mut self) -> Option<&mut FencedRound<R>> {
+        match &mut self.round {
+            Round::Plain(_) => None,
+            Round::Fenced(round) => Some(round),
+        }
+    }
 }
 
 #[cfg(test)]

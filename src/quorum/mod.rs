@@ -60,6 +60,8 @@ mod readers;
 mod release;
 #[cfg(feature = "client")]
 mod reply_timer;
+#[cfg(feature = "client")]
+mod retention;
 mod rival;
 mod rtt;
 #[cfg(feature = "client")]
@@ -142,7 +144,9 @@ pub(crate) use admission::{ErasureEvidence, GroupEvidence, Judgement, Process, T
 #[cfg(feature = "client")]
 pub(crate) use catch_up::CatchUp;
 #[cfg(feature = "client")]
-pub(crate) use fence::jump::{clock_floor, has_clock_gone_back, is_ahead_of_clock};
+pub(crate) use fence::jump::{
+    clock_floor, floor_after_eviction, has_clock_gone_back, is_ahead_of_clock, precise_clock_floor,
+};
 #[cfg(feature = "client")]
 pub(crate) use input::{bounded_name, bounded_set, sort_keys};
 #[cfg(feature = "client")]
@@ -161,6 +165,8 @@ pub(crate) use punctuality::{Punctuality, Timing};
 pub(crate) use readers::holder_of;
 #[cfg(feature = "client")]
 pub(crate) use reply_timer::ReplyTimer;
+#[cfg(feature = "client")]
+pub(crate) use retention::Retention;
 #[cfg(feature = "client")]
 pub(crate) use rival::{must_confirm, must_stay};
 #[cfg(feature = "client")]

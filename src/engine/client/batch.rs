@@ -7,6 +7,8 @@
 //! 2. The *admission check*: a read of the restart marker and the replication ID, which reveals a
 //!    flush or a failover on an open connection (R25). In a group, recorded links must have stayed.
 //!
+//! A reading of evictions comes last, if the batch has read counters or records of periods.
+//!
 //! `WAIT` returns with the fastest links, which may be too new to prove anything. The reply is then
 //! [held](Request::held), and the request joins the next batch only for its checks.
 
@@ -17,9 +19,9 @@ use crate::master::commands::counters::acquire_floored;
 use crate::master::commands::holder;
 use crate::master::commands::parse::{self, Acquired, into_result};
 use crate::master::{
-    AdmissionCheck, Confirmation, DeleteCommand, Fault, NotifyMode, Survey, merge,
+    AdmissionCheck, Confirmation, DeleteCommand, EvictionWatch, Fault, NotifyMode, Survey, merge,
 };
-use crate::quorum::{Deletion, Extension, Raised, RivalVerdict};
+use crate::quorum::{Deletion, Extension, Moment, Raised, RivalVerdict};
 use futures_channel::mpsc::UnboundedSender;
 use redis::{Cmd, Pipeline, Value};
 use std::sync::Arc;
@@ -68,7 +70,8 @@ pub(crate) enum Command {
     One(Box<Cmd>),
     /// Answered by an array, with each error in its command's position.
     Many(Vec<Cmd>),
-    /// As `Many`, but it fails unless the check succeeds after it.
+    /// As `Many`, but it fails unless the check succeeds after it. Once it is answered,
+    /// [`Link::has_evicted`] says whether a key that it missed may have been evicted.
     Checked(Vec<Cmd>, Option<Arc<AdmissionCheck>>),
 }
 
@@ -375,6 +378,8 @@ pub(crate) struct Encoded {
     pub(crate) pipeline: Pipeline,
     layout: Vec<Segment>,
     pub(super) confirmation: Option<Confirmation>,
+    /// Whether it ends with the commands of an [`EvictionWatch`].
+    pub(super) reads_evictions: bool,
 }
 
 enum Segment {
@@ -385,7 +390,7 @@ enum Segment {
 }
 
 impl Encoded {
-    pub(super) fn new(requests: &[Request], link: &Link) -> Self {
+    pub(super) fn new(requests: &[Request], link: &Link, now: Moment) -> Self {
         let server = link.delete_command;
         let mut pipeline = Pipeline::with_capacity(requests.len());
         let mut layout = Vec::with_capacity(requests.len());
@@ -431,10 +436,18 @@ impl Encoded {
             pipeline.add_command(cmd);
         }
 
+        let reads_evictions = reads_evictions(requests, link, now);
+        if reads_evictions {
+            for cmd in EvictionWatch::commands() {
+                pipeline.add_command(cmd);
+            }
+        }
+
         Self {
             pipeline,
             layout,
             confirmation,
+            reads_evictions,
         }
     }
 
@@ -520,6 +533,16 @@ impl Encoded {
         }
         unconfirmed
     }
+}
+
+/// Whether a batch of `requests` that `link` sends `now` must end with a reading of evictions.
+pub(super) fn reads_evictions(requests: &[Request], link: &Link, now: Moment) -> bool {
+    let needs_reading = |request: &Request| match &request.command {
+        Command::Checked(..) => true,
+        Command::Acquire { claim, .. } => claim.primitive.is_fenced() && link.evictions.is_due(now),
+        _ => false,
+    };
+    link.evictions.can_read() && requests.iter().any(needs_reading)
 }
 
 /// The confirmation that ends a batch, if its master and any of its requests need one. Its timeout

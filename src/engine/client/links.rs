@@ -272,8 +272,10 @@ impl Links {
             .for_each(|request| request.update_check(check));
 
         let own = &self[master];
-        let same = self.iter().find_map(|link| link.encoded(&requests, own));
-        let encoded = same.unwrap_or_else(|| Arc::new(Encoded::new(&requests, own)));
+        let same = self
+            .iter()
+            .find_map(|link| link.encoded(&requests, own, now));
+        let encoded = same.unwrap_or_else(|| Arc::new(Encoded::new(&requests, own, now)));
         self[master].handle_written(requests, Arc::clone(&encoded), now);
         Some(encoded)
     }

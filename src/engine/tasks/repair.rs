@@ -22,6 +22,7 @@ use self::transfer::{Method, Transfer};
 use super::TaskContext;
 use super::admission::AdmissionDriver;
 use crate::answer::Answer;
+use crate::engine::client::Command;
 use crate::engine::shared::{Core, Membership, until};
 use crate::master::commands::parse;
 use crate::master::commands::scan::Page;
@@ -372,7 +373,7 @@ impl Repairs {
         }
 
         // The counters count as lost only if every master has answered: a silent one may have them.
-        let intact = sources.iter().flatten().filter(|source| source.is_intact());
+        let intact = sources.iter().flatten().filter(|it| it.has_all_counters());
         let is_lost = sources.iter().all(Option::is_some)
             && intact.count() < RepairStep::sources_needed(masters);
         let accept_loss = initiator == Initiator::Operator { accept_loss: true };
@@ -425,6 +426,11 @@ impl Repairs {
 
     async fn source(&self, master: usize) -> Option<Source> {
         let id = self.source_id(master)?;
+
+        // A failure leaves the latest reading of evictions, and each page of a copy takes another.
+        let read_evictions = Command::Checked(vec![ask(&[b"TIME"])], None);
+        drop(self.engine.request(master, read_evictions).await);
+
         let (recorded, earlier_floor) = match self.admission.readmission(master) {
             Some(admission) => {
                 let records = self.read_records(master).await?;
@@ -440,6 +446,7 @@ impl Repairs {
             id,
             recorded,
             earlier_floor,
+            has_evicted: self.engine.links()[master].has_evicted(),
         })
     }
 
@@ -481,11 +488,18 @@ struct Source {
     recorded: Recorded,
     /// A clock floor that it has kept from before its latest loss.
     earlier_floor: Option<Fence>,
+    has_evicted: bool,
 }
 
 impl Source {
     fn is_intact(&self) -> bool {
         self.recorded.all.is_some()
+    }
+
+    /// A master that has evicted needs no repair, since its grants follow the clock. But a copy of
+    /// its counters may lack some.
+    fn has_all_counters(&self) -> bool {
+        self.is_intact() && !self.has_evicted
     }
 }
 

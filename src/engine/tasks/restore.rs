@@ -239,6 +239,11 @@ impl Run<'_> {
                 intact = readings.record_notes(master, &notes, admission, is_repaired);
             }
 
+            // It may have evicted the latest token, so it is no source for the others.
+            if engine.links()[master].has_evicted() {
+                intact.fill(false);
+            }
+
             readings.recorded = restorer.repairs.floor.get();
             readings.record(master, &values, &intact);
 

@@ -43,6 +43,11 @@ pub(crate) trait Primitive: Sync {
         parse::acquired(reply, keys)
     }
 
+    /// Whether [`acquire`](Self::acquire) returns fencing counters.
+    fn is_fenced(&self) -> bool {
+        false
+    }
+
     /// Extends the keys if they are ours. [`parse::extend`] reads the reply.
     fn extend(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd;
 
@@ -165,6 +170,10 @@ impl<P: Primitive> Primitive for Fenced<P> {
 
     fn parse(&self, reply: &Result<Value, Fault>, keys: &Keys) -> Result<Acquired, Fault> {
         parse::counted(reply, keys)
+    }
+
+    fn is_fenced(&self) -> bool {
+        true
     }
 
     fn extend(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {

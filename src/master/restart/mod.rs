@@ -2,6 +2,7 @@
 
 pub(super) mod cause;
 pub(super) mod check;
+pub(super) mod evicted;
 pub(crate) mod marker;
 pub(crate) mod repair;
 pub(crate) mod script;

@@ -111,12 +111,18 @@ impl<R: FenceRules> FencedRound<R> {
         }
     }
 
-    /// Makes every token exceed `floor`. The second round raises the counters that do not.
+    /// Makes every token exceed `floor`, unless a quorum has granted already. The second round
+    /// raises the counters that do not.
     #[cfg(feature = "client")]
-    pub(crate) fn above(mut self, floor: Option<Fence>) -> Self {
-        let next = floor.map_or(1, |floor| floor.number() + 1);
-        self.lowest = Fence::new(next).unwrap_or(Fence::LARGEST);
-        self
+    pub(crate) fn exceed(&mut self, floor: Option<Fence>) {
+        let next = Fence::after(floor).unwrap_or(Fence::LARGEST);
+        self.lowest = self.lowest.max(next);
+    }
+
+    /// Whether a grant of `master` would still be among those that decide the tokens.
+    #[cfg(feature = "client")]
+    pub(crate) fn would_use(&self, master: usize) -> bool {
+        self.may_count.contains(master) && self.acquire.outcome().is_none()
     }
 
     /// Records that the SET was sent to this master.

@@ -2,6 +2,7 @@
 
 mod bounded;
 mod emptied;
+mod evicted;
 mod failover;
 mod fences;
 mod harmless;

@@ -28,7 +28,7 @@ pub(super) struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    /// Returns `false` if another client has taken over.
+    /// Returns `false` if another client has taken over, or a source has begun to evict.
     pub(super) async fn run(&self, method: Method) -> Result<bool, Fault> {
         let Self {
             repairs,
@@ -63,6 +63,11 @@ impl Transfer<'_> {
                         jump: jump.filter(|_| matches!(method, Method::Jump(_))),
                     };
                     stages[source] = Some(copier.copy(stage).await?);
+
+                    let has_evicted = repairs.engine.links()[source].has_evicted();
+                    if has_evicted && matches!(method, Method::Copy) {
+                        return Ok(false);
+                    }
                     repair::encode(admission, &ids, &stages)
                 }
                 RepairStep::Complete => Repaired { floor }.record(admission),
@@ -111,7 +116,7 @@ impl Transfer<'_> {
         let id = |(master, source): (usize, &Option<Source>)| {
             let source = source.as_ref()?;
             let is_usable = match method {
-                Method::Copy => master != self.target && source.is_intact(),
+                Method::Copy => master != self.target && source.has_all_counters(),
                 Method::Jump(_) => true,
                 Method::AcceptLoss(_) => master != self.target,
             };
