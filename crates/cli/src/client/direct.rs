@@ -15,6 +15,7 @@ use quorumlock::{Fault, FaultKind, MasterAddress};
 use crate::client::settings::Settings;
 use crate::output::failure::Failure;
 use crate::output::names;
+use crate::sys::clock::Instant;
 
 /// One entry of the list of masters.
 #[derive(Clone)]
@@ -242,13 +243,14 @@ impl Connection {
         self.pipeline(&commands).await
     }
 
-    /// Scans for string keys that match `pattern`, stopping after about `at_most` matches or a
-    /// fixed number of calls. Returns the keys, unordered, and how the scan ended.
+    /// Scans for string keys that match `pattern`, stopping after about `at_most` matches, a
+    /// fixed number of calls or the `deadline`. Returns the keys, unordered, and how the scan ended.
     pub(crate) async fn scan(
         &mut self,
         filter: KeyFilter,
         pattern: &[u8],
         at_most: usize,
+        deadline: Option<Instant>,
     ) -> QueryResult<(Vec<Vec<u8>>, ScanEnd)> {
         /// A few hundred microseconds of server time per call.
         const SCAN_COUNT: &[u8] = b"1000";
@@ -289,6 +291,9 @@ impl Connection {
             }
             if found.len() >= at_most {
                 return Ok((found, ScanEnd::TooManyMatches));
+            }
+            if deadline.is_some_and(Instant::has_passed) {
+                break;
             }
         }
         Ok((found, ScanEnd::TooManyKeys))

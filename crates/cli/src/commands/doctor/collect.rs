@@ -12,8 +12,8 @@ use quorumlock::redis::{ConnectionAddr, Value};
 use quorumlock::{Diagnosis, FaultKind, Membership, quorum};
 
 use super::readings::{
-    ClockReading, Deployment, Fsync, Info, Location, Master, Server, Stall, UnexpiringKeys,
-    replicas_for_majority,
+    ClockReading, Deployment, Fsync, Info, KeySample, Location, Master, Server, Stall,
+    UnexpiringKeys, replicas_for_majority,
 };
 use super::scratch::Scratch;
 use super::{client, peers, permissions, sample, shards};
@@ -36,8 +36,10 @@ const PAUSE: Duration = Duration::from_millis(15);
 const SAMPLING_LIMIT: Duration = Duration::from_secs(2);
 /// A stall of this length makes short-TTL locks time out.
 const STALL: Duration = quorum::MIN_TIMEOUT;
-/// Overall time limit for examining one master.
+/// Overall time limit for examining one master, without the scans of its keys.
 const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
+/// After this time, a scan makes do with the keys that it has seen.
+const SCAN_LIMIT: Duration = Duration::from_secs(10);
 /// The longest wait for replicas, well within the lifetime of a scratch key.
 const WAIT_LIMIT: Duration = Duration::from_secs(5);
 /// Number of keys scanned for locks without an expiry.
@@ -64,13 +66,13 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
             &diagnoses[index],
             &scratch,
             index,
-            prefix,
             reply_timeout,
         );
         let result = tokio::time::timeout(EXAMINE_TIMEOUT.max(reply_timeout), examining).await;
         result.unwrap_or_else(|_| Err(timeout_error()))
     });
     let mut examined = join_all(examined).await;
+    scan_keys(&mut examined, prefix).await;
     let all = entries.len();
     // Finish each phase on all masters first, so that sampling is undisturbed and every scratch key
     // exists before duplicates are probed.
@@ -115,6 +117,16 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
         restarts: settings.restarts(),
         masters: join_all(masters).await,
     })
+}
+
+/// A scan takes a round trip for each thousand keys, so its length says nothing about a master's health.
+async fn scan_keys(examined: &mut [QueryResult<(Connection, Server)>], prefix: &[u8]) {
+    let deadline = || Instant::now().after(SCAN_LIMIT);
+    on_each(examined, async |_, conn, server| {
+        server.unexpiring = unexpiring(conn, prefix, deadline()).await;
+        server.sample = sample::take(conn, prefix, deadline()).await;
+    })
+    .await;
 }
 
 /// This comes last, since a proxy may close the connection at a script with several keys.
@@ -224,7 +236,6 @@ async fn examine(
     diagnosis: &Diagnosis,
     scratch: &Scratch,
     index: usize,
-    prefix: &[u8],
     reply_timeout: Duration,
 ) -> QueryResult<(Connection, Server)> {
     let mut connection = entry.connect(reply_timeout).await?;
@@ -262,8 +273,8 @@ async fn examine(
         )
         .await,
         stalls: stalls(conn, info.as_ref().ok(), now).await,
-        unexpiring: unexpiring(conn, prefix).await,
-        sample: sample::take(conn, prefix).await,
+        unexpiring: Ok(UnexpiringKeys::default()),
+        sample: Ok(KeySample::default()),
         watched: watched(conn, info.as_ref().ok()).await,
         shares_keys_with: Vec::new(),
         spread_keys: None,
@@ -428,10 +439,14 @@ fn since(now: Duration, at: &Value) -> Option<Duration> {
 }
 
 /// Keys that hold what looks like an owner's token, and never expire.
-async fn unexpiring(conn: &mut Connection, prefix: &[u8]) -> QueryResult<UnexpiringKeys> {
+async fn unexpiring(
+    conn: &mut Connection,
+    prefix: &[u8],
+    deadline: Instant,
+) -> QueryResult<UnexpiringKeys> {
     let pattern = [escape_glob(prefix), b"*".to_vec()].concat();
     let (mut keys, end) = conn
-        .scan(KeyFilter::All, &pattern, MAX_SCANNED_KEYS)
+        .scan(KeyFilter::All, &pattern, MAX_SCANNED_KEYS, Some(deadline))
         .await?;
     let all = end == ScanEnd::Complete;
     let scanned = keys.len();

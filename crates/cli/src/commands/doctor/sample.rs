@@ -7,11 +7,17 @@ use quorumlock::redis::from_redis_value;
 
 use super::readings::KeySample;
 use crate::client::direct::{Connection, QueryResult, unreadable};
+use crate::sys::clock::Instant;
 
 /// Each returns about 1,000 keys, in the order of their hashes, and so at random.
 const MAX_CALLS: usize = 20;
 
-pub(super) async fn take(conn: &mut Connection, prefix: &[u8]) -> QueryResult<KeySample> {
+/// Asks for no further keys once the `deadline` has passed.
+pub(super) async fn take(
+    conn: &mut Connection,
+    prefix: &[u8],
+    deadline: Instant,
+) -> QueryResult<KeySample> {
     let counter_prefix = counter_of(&[]);
     let mut sample = KeySample::default();
     let mut cursor = b"0".to_vec();
@@ -32,8 +38,8 @@ pub(super) async fn take(conn: &mut Connection, prefix: &[u8]) -> QueryResult<Ke
             }
         }
 
-        if cursor == b"0" {
-            sample.is_complete = true;
+        sample.is_complete = cursor == b"0";
+        if sample.is_complete || deadline.has_passed() {
             break;
         }
     }

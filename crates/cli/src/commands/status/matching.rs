@@ -162,11 +162,11 @@ async fn scan(
     pattern: &[u8],
 ) -> QueryResult<(Vec<Vec<u8>>, ScanEnd)> {
     let mut connection = entry.connect(REPLY_TIMEOUT).await?;
-    let (mut keys, mut end) = connection.scan(filter, pattern, MAX_LOCKS).await?;
+    let (mut keys, mut end) = connection.scan(filter, pattern, MAX_LOCKS, None).await?;
     // A semaphore matches by its name, to which all slots but the first add a suffix.
     if !pattern.ends_with(b"*") || pattern.ends_with(br"\*") {
         let slots = [pattern, b"#slot:[1-9]*"].concat();
-        let (more, slots_end) = connection.scan(filter, &slots, MAX_LOCKS).await?;
+        let (more, slots_end) = connection.scan(filter, &slots, MAX_LOCKS, None).await?;
         keys.extend(more);
         end = end.max(slots_end);
     }

@@ -330,3 +330,23 @@ fn without_a_quorum_the_status_says_so() {
     );
     assert!(unread.expect(2).err.contains("master 1: "), "{unread:?}");
 }
+
+/// Both scans are long: with a prefix, that for locks without an expiry reads all keys too.
+#[test]
+#[ignore = "slow"]
+fn a_distant_master_with_many_keys_is_reachable() {
+    let server = Server::start();
+    for batch in 0..12 {
+        let script = "for i=1,5000 do redis.call('SET','cache:'..ARGV[1]..':'..i,1) end";
+        let command = ["EVAL", script, "0", &batch.to_string()];
+        server.command(&command).unwrap();
+    }
+    let relay = Relay::to(server.address());
+    relay.answers(Rule::Delay(Duration::from_millis(360)));
+
+    let doctor = run_doctor(&[relay.url()], "--timeout 10s --prefix locks:");
+    for check in ["reachable", "endless"] {
+        let finding = doctor.findings.iter().find(|it| it["check"] == check);
+        assert_eq!(finding.unwrap()["level"], "ok", "{:?}", doctor.said);
+    }
+}
