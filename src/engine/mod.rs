@@ -20,7 +20,8 @@ mod thread;
 
 pub(crate) use caller::{Acquisition, OnRefusal, Room, Slots, Subscription};
 pub(crate) use shared::{
-    AcquireRequest, Core, LockState, Lookup, Mailbox, Report, Settings, Sighting, Trust,
+    AcquireRequest, Core, LockState, Lookup, Mailbox, RepairReport, Report, Settings, Sighting,
+    Trust,
 };
 pub use shared::{
     Attempts, Clearance, Diagnosis, DisabledFeature, Membership, PendingCleanup, WakeUps,

@@ -246,6 +246,10 @@ fn hint(fault: &Fault) -> Option<&'static str> {
             "is the prefix missing, or different from that of the other clients? Locks under different \
              prefixes do not exclude each other. Only if it is the same, grant the user the keys that locks need"
         }
+        _ if reason == Some(Reason::ForbiddenInfo) => {
+            "run this as a user with +info, such as `operator` in docker/masters/users.conf, and not \
+             through a proxy that hides INFO"
+        }
         FaultKind::NoPermission if reason == Some(Reason::ForbiddenScan) => {
             "run this as a user with +scan, such as `operator` in docker/masters/users.conf"
         }

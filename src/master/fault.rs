@@ -101,7 +101,7 @@ pub enum FaultKind {
     NoPrimary,
     /// The group has another primary, or the Cluster is down or is moving the slot.
     Redirected,
-    /// A setting of the server is invalid, or rules out the request (PostgreSQL).
+    /// A setting of the server is invalid, or rules out the request.
     BadSetting,
 }
 
@@ -211,6 +211,8 @@ pub enum Reason {
     ForbiddenMarker,
     /// The ACL forbids a key that a repair needs, which may be another service's.
     ForbiddenRepair,
+    /// The server refuses `INFO`, without which a repair cannot see its free memory.
+    ForbiddenInfo,
     /// The ACL forbids `SCAN`, which services go without.
     ForbiddenScan,
     /// The restart marker cannot be parsed, so its maximum TTL is not the problem.

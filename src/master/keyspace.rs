@@ -1,5 +1,7 @@
 //! Reads the section `keyspace` of `INFO`, which has a line for each database that is not empty.
 
+use super::net::connect::{field_text, version_number};
+use crate::quorum::KeyTable;
 use redis::InfoDict;
 use std::collections::BTreeMap;
 
@@ -30,6 +32,16 @@ pub fn databases(info: &str) -> BTreeMap<i64, KeyCounts> {
         Some((number, counts))
     };
     info.keys().filter_map(database).collect()
+}
+
+/// The kind of table in which a server with this `server` section keeps each database's keys.
+pub(crate) fn key_table(server: &str) -> KeyTable {
+    let version = |name| field_text(server, name).map(version_number);
+    match (version("valkey_version"), version("redis_version")) {
+        (Some(valkey), _) if valkey >= (8, 1) => KeyTable::Valkey,
+        (None, Some((6, 0))) => KeyTable::Redis6_0,
+        _ => KeyTable::Redis,
+    }
 }
 
 #[cfg(test)]

@@ -63,6 +63,8 @@ mod reply_timer;
 #[cfg(feature = "client")]
 mod retention;
 mod rival;
+#[cfg(feature = "client")]
+mod room;
 mod rtt;
 #[cfg(feature = "client")]
 mod silence;
@@ -169,6 +171,8 @@ pub(crate) use reply_timer::ReplyTimer;
 pub(crate) use retention::Retention;
 #[cfg(feature = "client")]
 pub(crate) use rival::{must_confirm, must_stay};
+#[cfg(feature = "client")]
+pub(crate) use room::{Capacity, KeyTable, Room};
 #[cfg(feature = "client")]
 pub(crate) use silence::Silence;
 #[cfg(feature = "client")]

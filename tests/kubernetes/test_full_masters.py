@@ -11,6 +11,7 @@ pytestmark = pytest.mark.wide
 
 MAX_TTL = "10s"
 LAST_TOKEN = 7
+GO_ON = "you may restart the next one"
 
 # A script that has written may go on beyond the limit, so each master ends up well above it.
 COUNTERS = f"""
@@ -95,10 +96,16 @@ def test_masters_that_other_data_has_filled_restart_with_a_higher_limit(manifest
         raise_the_limit(manifests, locks)
 
         assert "bound-fences" not in locks.follow_manual("doctor", check=False)
-        locks.follow_manual("kubectl delete pod -l")
+        uids = locks.uids()
+        locks.wait_for_log("locks-2", GO_ON)
+        locks.kubectl("delete", "pod", "locks-1")
+        locks.wait_for_successor("locks-1", uids["locks-1"])
+        locks.wait_for_log("locks-1", GO_ON)
+        locks.kubectl("delete", "pod", "locks-0")
+        locks.wait_for_successor("locks-0", uids["locks-0"])
         locks.wait_until_ready()
         assert ours.try_lock("free").returncode == 0
 
     for team in teams:
-        assert team.token("first") > 1
-        assert team.job("daily") == "skipped"
+        assert 1 < team.token("first") < JUMPED
+        assert [team.job("daily"), team.job("due")] == ["skipped", "ran"]

@@ -14,6 +14,22 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+/// The outcome of an operator's repair, which is complete only if every answer is a grant.
+pub(crate) struct RepairReport {
+    pub(crate) answers: Vec<Answer>,
+    /// Whether each master that has failed is short of memory, and needs no restoration.
+    pub(crate) is_only_short_of_room: bool,
+}
+
+impl RepairReport {
+    pub(crate) fn of(answers: Vec<Answer>) -> Self {
+        Self {
+            answers,
+            is_only_short_of_room: false,
+        }
+    }
+}
+
 /// What the driver receives.
 pub(in crate::engine) enum Message {
     Client(Request),
@@ -89,7 +105,7 @@ queries! {
     SetMaxTtl = set_max_ttl(ttl: Duration) -> Vec<Answer>;
     /// Each master's answer to `SCAN`, if their refusals doom a repair.
     ScanRefusals = scan_refusals(accept_loss: bool) -> Option<Vec<Answer>>;
-    RepairAll = repair_all(accept_loss: bool) -> Vec<Answer>;
+    RepairAll = repair_all(accept_loss: bool) -> RepairReport;
     /// `None` if a master may have been admitted.
     RepairUnmarked = repair_unmarked() -> Option<Vec<Answer>>;
     BoundFences = bound_fences() -> Vec<Answer>;

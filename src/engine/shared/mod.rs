@@ -25,7 +25,7 @@ pub(crate) use clearance::Sighting;
 pub(super) use lock_state::LockFactory;
 pub(crate) use lock_state::LockState;
 pub(crate) use mailbox::Mailbox;
-pub(crate) use message::{Lookup, Trust};
+pub(crate) use message::{Lookup, RepairReport, Trust};
 pub(super) use message::{Message, Query};
 pub(super) use queue::{Ahead, Obstacle, QueueEntry};
 pub use reports::{Attempts, Diagnosis, Membership, PendingCleanup, WakeUps};

@@ -9,26 +9,28 @@
 //! 3. A repaired master has the highest clock floor of its sources (see `jump.rs`).
 //! 4. A repair covers every prefix, or fails. In Clusters, it covers one hash tag. If the list mixes
 //!    them with other masters, it vouches for this handle's prefix alone.
+//! 5. An operator's repair succeeds only if it has skipped nothing.
+//! 6. No copy fills a master (see `room.rs`).
 
 mod copy;
 mod jump;
 mod periods;
 mod room;
+mod share;
 mod transfer;
 mod unmarked;
 
-use self::copy::Copier;
 use self::transfer::{Method, Transfer};
 use super::TaskContext;
 use super::admission::AdmissionDriver;
 use crate::answer::Answer;
 use crate::engine::client::Command;
-use crate::engine::shared::{Core, Membership, until};
+use crate::engine::shared::{Core, Membership, RepairReport, until};
 use crate::master::commands::parse;
 use crate::master::commands::scan::Page;
 use crate::master::restart::repair::{Repaired, admission_of, earlier_floor};
 use crate::master::{Fault, FaultKind, REPAIR_KEY, Reason, ask, swap, swapped, time_or_own};
-use crate::quorum::{CopyStage, Fence, Marker, Moment, RepairStep, RestartPolicy, ServerTime};
+use crate::quorum::{Fence, Marker, Moment, RepairStep, RestartPolicy, ServerTime};
 use crate::sys::clock;
 use futures_util::future::{join_all, select};
 use redis::{Cmd, Value};
@@ -247,8 +249,26 @@ impl Repairs {
 
     /// Waits until no master is quarantined, repairs all of them, and gives each the highest counters
     /// and records of periods.
-    pub(crate) async fn repair_all(&self, accept_loss: bool) -> Vec<Answer> {
-        name_permission(self.repair_each(accept_loss).await)
+    pub(crate) async fn repair_all(&self, accept_loss: bool) -> RepairReport {
+        let answers = name_permission(self.repair_each(accept_loss).await);
+
+        let mut is_only_short_of_room = true;
+        for (master, answer) in answers.iter().enumerate() {
+            is_only_short_of_room &= answer.is_granted()
+                || answer.fault_kind() == Some(FaultKind::OutOfMemory)
+                    && self.is_restored(master).await;
+        }
+        RepairReport {
+            answers,
+            is_only_short_of_room,
+        }
+    }
+
+    /// Whether `master` is intact, and as good a witness as a repair could make it.
+    async fn is_restored(&self, master: usize) -> bool {
+        let source = self.source(master).await;
+        source.is_some_and(|source| source.is_intact())
+            && matches!(self.would_gain_periods(master).await, Ok(false))
     }
 
     async fn repair_each(&self, accept_loss: bool) -> Vec<Answer> {
@@ -276,79 +296,19 @@ impl Repairs {
             return repaired;
         }
 
-        // After a change of the master list, a token or a period may be on fewer masters than a
-        // quorum, and no record shows that. Any quorum still includes one of them, so copy from the
-        // first quorum.
-        let sources = 0..self.engine.quorum_config.quorum();
-        let copy_to_all = async |source| match sources.contains(&source) {
-            true => self.copy_counters_to_all(source).await,
-            false => Ok(()),
-        };
-        let mut copied = self.engine.on_each(all, copy_to_all).await;
-        if !copied.iter().all(Answer::is_granted) {
-            return copied;
-        }
-
-        if let Err((source, fault)) = self.share_periods(sources).await {
-            copied[source] = Answer::Failed(fault);
-            return copied;
+        // Any quorum includes a master that has a given token or period, so the first one suffices.
+        let sources = (0..engine.quorum_config.quorum()).collect();
+        let shared = self.share(sources).await;
+        if !shared.iter().all(Answer::is_granted) {
+            return shared;
         }
         self.share_floor().await
-    }
-
-    /// Whether the repair may go on, with a warning, after a step that this handle's locks do not
-    /// depend on has failed. It may if a master would refuse that step again, since the cure can be the
-    /// rolling restart that a failed repair would stop.
-    ///
-    /// Some refusals replace the connection. This waits for the new one, which the next steps need.
-    async fn tolerate(&self, fault: &Fault) -> bool {
-        use FaultKind::{BadCounter, Misconfigured, OutOfMemory, ReadOnly, Server, WrongType};
-        // A forbidden key may be another prefix's, which a repair never skips.
-        let forbids_command = fault.kind() == FaultKind::NoPermission
-            && Reason::of(fault) != Some(Reason::ForbiddenKey);
-        let is_lasting = forbids_command
-            || matches!(
-                fault.kind(),
-                BadCounter | Misconfigured | OutOfMemory | ReadOnly | Server | WrongType
-            );
-        if is_lasting {
-            let limit = self.engine.core.settings.connect_timeout;
-            self.engine.settled(limit).await;
-        }
-        is_lasting
     }
 
     /// Whether a repair covers the lock `key`. A Cluster keeps other hash tags in other slots.
     fn covers(&self, key: &[u8]) -> bool {
         let mut groups = self.engine.core.settings.groups.iter();
         groups.all(|group| group.serves(key))
-    }
-
-    /// Raises the counters of all other masters to those of `source`.
-    async fn copy_counters_to_all(&self, source: usize) -> Result<(), Fault> {
-        let copier = self.copier_to_all(source)?;
-        let mut stage = CopyStage::START;
-        while stage != CopyStage::Done {
-            stage = copier.copy(stage).await?;
-        }
-        Ok(())
-    }
-
-    fn copier_to_all(&self, source: usize) -> Result<Copier<'_>, Fault> {
-        let id = self.source_id(source);
-        if id.is_none() || self.unrepaired(source).is_some() {
-            return Err(changed());
-        }
-
-        let mut targets = self.engine.core.all_masters();
-        targets.remove(source);
-        Ok(Copier {
-            repairs: self,
-            source,
-            id,
-            targets,
-            jump: None,
-        })
     }
 
     /// Repairs `target` if it needs it. Returns `false` if another client has taken over.

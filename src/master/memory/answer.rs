@@ -216,6 +216,7 @@ fn info(section: &[u8], server: &ServerFacts, store: &Store) -> String {
             let keys = store.keys().count();
             format!("# Keyspace\r\ndb0:keys={keys},expires={expiring},avg_ttl=0\r\n")
         }
+        b"memory" => "# Memory\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n".to_owned(),
         b"stats" => "# Stats\r\nevicted_keys:0\r\n".to_owned(),
         b"commandstats" => format!(
             "# Commandstats\r\ncmdstat_info:calls=1,\r\ncmdstat_del:calls={},\r\n\

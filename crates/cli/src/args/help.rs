@@ -416,9 +416,10 @@ Wait for quarantines to end, then restore the data of restarted masters.
 Run it in a rolling restart: when it exits with 0, the next server may follow.
 It copies fencing counters and the records of periodic jobs from the others. If
 too few of them are intact, fencing tokens jump to the time in microseconds,
-unless QUORUMLOCK_FENCE_JUMP is off. It needs all masters and the permission
-+scan. It covers every prefix, or in a Cluster the hash tag of --prefix, and
-fails if the user may not access the records of one.
+unless QUORUMLOCK_FENCE_JUMP is off. It needs all masters and the permissions
++scan and +info. It covers every prefix, or in a Cluster the hash tag of
+--prefix, and fails if the user may not access the records of one. It fills no
+master, and fails if one has no room for the records that it lacks.
 
 Run it after each change of the list of masters too.
 

@@ -1,16 +1,16 @@
-//! Copies one master's fencing counters and floors to others, page by page. It only ever raises them.
+//! Copies one master's fencing counters and floors to another, page by page. It only ever raises them.
 //!
 //! `master::counters` explains floors.
 
 use super::Repairs;
 use super::jump::Jump;
+use super::room::Record;
 use crate::engine::client::Command;
-use crate::master::commands::counters::{FLOORS, parse_counter, raise_keys};
+use crate::master::commands::counters::{FLOORS, floor_of, parse_counter};
 use crate::master::commands::entry;
 use crate::master::commands::parse::into_result;
-use crate::master::{Fault, FaultKind, Keys, ask, counter_of, floor_key, spread};
-use crate::quorum::{CopyStage, Fence, Members};
-use futures_util::future::try_join_all;
+use crate::master::{Fault, FaultKind, ask, counter_of, floor_key};
+use crate::quorum::{CopyStage, Fence};
 use redis::{Cmd, Value};
 use std::sync::Arc;
 
@@ -19,12 +19,29 @@ pub(super) struct Copier<'a> {
     pub(super) source: usize,
     /// Identifies the source's data. The copy fails if that changes.
     pub(super) id: Option<Arc<str>>,
-    pub(super) targets: Members,
+    pub(super) target: usize,
     /// The copy fails at a counter that is ahead of this floor.
     pub(super) jump: Option<Jump>,
 }
 
-impl Copier<'_> {
+impl<'a> Copier<'a> {
+    /// Fails if `source` does not vote now, even if its link is only down for a moment.
+    pub(super) fn new(repairs: &'a Repairs, source: usize, target: usize) -> Result<Self, Fault> {
+        let id = repairs.source_id(source).ok_or_else(|| {
+            let master = source + 1;
+            let detail = format!("master {master} was not available to be copied; try again");
+            Fault::with_detail(FaultKind::ConnectionLost, detail)
+        })?;
+
+        Ok(Self {
+            repairs,
+            source,
+            id: Some(id),
+            target,
+            jump: None,
+        })
+    }
+
     /// Copies one page, and returns the stage after it.
     pub(super) async fn copy(&self, stage: CopyStage) -> Result<CopyStage, Fault> {
         let engine = &self.repairs.engine;
@@ -34,13 +51,15 @@ impl Copier<'_> {
             return Ok(stage.next(0));
         };
 
-        let mut page = self.repairs.scan_fences(source, cursor, &[]).await?;
+        let page = self.repairs.scan_fences(source, cursor, &[]).await;
+        let mut page = page.map_err(|fault| self.of_source(fault))?;
         page.locks.retain(|key| self.repairs.covers(key));
         let counters = page.locks.iter().map(|key| counter_of(key));
         let reads = counters.flat_map(|key| entry::read(&key));
         let replies = self.read(reads.collect()).await?;
 
-        let mut values = Vec::new();
+        let has_floors = engine.links()[self.target].floors;
+        let mut records = Vec::new();
         // Each counter has two replies: to GET and to PTTL.
         for (index, reply) in replies.chunks_exact(2).enumerate() {
             let with_remedy = |fault: Fault| {
@@ -67,16 +86,16 @@ impl Copier<'_> {
 
             // Copy only permanent counters (PTTL is -1). One that expires is covered by its floor.
             if into_result(Some(reply[1].clone()))? == Value::Int(-1) {
-                values.extend(value.map(|value| (index, value)));
+                let lock = &page.locks[index];
+                records.extend(value.map(|value| Record {
+                    key: counter_of(lock),
+                    floor: has_floors.then(|| floor_of(lock)),
+                    value: value.number(),
+                }));
             }
         }
 
-        let locks = Keys::of(page.locks);
-        let raise = |target: usize| spread(&locks, &values, engine.links()[target].floors);
-        // A proxy cannot route a script without keys.
-        if !values.is_empty() {
-            self.write(raise).await?;
-        }
+        self.write(&records).await?;
         Ok(stage.next(page.cursor))
     }
 
@@ -95,12 +114,9 @@ impl Copier<'_> {
             let value = parse_counter(reply)?;
             self.repairs
                 .check_jump(self.jump, &key, value.unwrap_or(0))?;
-            floors.extend(value.map(|value| (key, value)));
+            floors.extend(value.map(|value| Record::new(key, value)));
         }
-        if floors.is_empty() {
-            return Ok(());
-        }
-        self.write(|_| raise_keys(&floors)).await
+        self.write(&floors).await
     }
 
     /// Runs `commands` on the source. Fails if it may have lost data since the copy began.
@@ -124,25 +140,16 @@ impl Copier<'_> {
             let detail = format!("master {master} changed while it was being copied; try again");
             return Err(Fault::with_detail(FaultKind::ConnectionLost, detail));
         }
-        Ok(replies?.into_sequence().unwrap_or_default())
+        let replies = replies.map_err(|fault| self.of_source(fault))?;
+        Ok(replies.into_sequence().unwrap_or_default())
     }
 
-    async fn write(&self, cmd: impl Fn(usize) -> Cmd) -> Result<(), Fault> {
-        self.write_to(self.targets, cmd).await
+    pub(super) async fn write(&self, records: &[Record]) -> Result<(), Fault> {
+        self.repairs.raise_within_room(self.target, records).await
     }
 
-    pub(super) async fn write_to(
-        &self,
-        targets: Members,
-        cmd: impl Fn(usize) -> Cmd,
-    ) -> Result<(), Fault> {
-        let write = async |target: usize| {
-            let written = self.repairs.engine.query(target, cmd(target)).await;
-            written.map_err(|fault| match self.targets.len() {
-                1 => fault,
-                _ => fault.explained(&format!("while copying to master {}", target + 1)),
-            })
-        };
-        try_join_all(targets.iter().map(write)).await.map(drop)
+    /// Names the source in a `fault` of its own, since that becomes the target's answer.
+    pub(super) fn of_source(&self, fault: Fault) -> Fault {
+        fault.explained(&format!("while reading master {}", self.source + 1))
     }
 }

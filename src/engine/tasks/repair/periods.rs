@@ -4,16 +4,15 @@
 //! background copies no period.
 
 use super::super::period::witness_keys;
+use super::Repairs;
 use super::copy::Copier;
-use super::room::Room;
-use super::{Repairs, changed};
-use crate::master::commands::counters::raise_keys;
+use super::room::Record;
 use crate::master::commands::parse;
 use crate::master::commands::period::{as_witness, recorded_since, witness_record};
 use crate::master::commands::scan::{scan, scanned};
 use crate::master::{Fault, PERIOD_PATTERN, WITNESS_KEY, ask, period_record_of};
-use crate::quorum::{Marker, Members, ServerTime, witness_since};
-use std::ops::Range;
+use crate::quorum::{Marker, ServerTime, witness_since};
+use crate::sys::clock;
 
 impl Repairs {
     /// Whether a repair has copied the periods to the master with this `marker`: for all prefixes, and
@@ -28,70 +27,34 @@ impl Repairs {
         })
     }
 
-    /// Copies the records of `sources` to all masters. An error has the source whose copy failed.
-    ///
-    /// A master's refusal only causes a warning, since a restart needs no such copy. It can end
-    /// the connection, and would so fail a simultaneous copy. The sources therefore take turns.
-    pub(super) async fn share_periods(&self, sources: Range<usize>) -> Result<(), (usize, Fault)> {
-        for source in sources {
-            match self.copy_periods_to_all(source, Room::KeepForLocks).await {
-                Ok(()) => {}
-                Err(fault) if self.tolerate(&fault).await => {
-                    self.engine.notice(format!(
-                        "warning: the records of periodic jobs were not copied to every master: \
-                         {fault}. Repair again before you change the list of masters"
-                    ));
-                    break;
-                }
-                Err(fault) => return Err((source, fault)),
-            }
-        }
-        Ok(())
-    }
-
-    /// Raises the records of all other masters to those of `source`, and makes none of them a witness.
-    pub(super) async fn copy_periods_to_all(&self, source: usize, room: Room) -> Result<(), Fault> {
-        self.copier_to_all(source)?
-            .copy_periods(room)
-            .await
-            .map(drop)
-    }
-
+    /// Copies the records of all other masters to `target`, if that has lost data.
     pub(super) async fn repair_periods(&self, target: usize) -> Result<(), Fault> {
-        let engine = &self.engine;
-        let targets = Members::from_iter([target]);
-        let marker = self.source_id(target).and(self.admission.marker(target));
-        let Some(marker) = marker.filter(|marker| marker.since > ServerTime::LONG_AGO) else {
+        let Some(marker) = self.marker_after_loss(target)? else {
             return Ok(());
         };
 
+        // A source that is away fails the repair, but the others may suffice for a witness.
         let mut sources = Vec::new();
-        for source in engine.core.all_masters().without(targets).iter() {
-            // One that is down fails the repair by itself.
-            if let id @ Some(_) = self.source_id(source) {
-                let copier = Copier {
-                    repairs: self,
-                    source,
-                    id,
-                    targets,
-                    jump: None,
-                };
-                sources.push(copier.copy_periods(Room::UseAll).await?);
-            } else if engine.links()[source].is_up() {
-                return Err(changed());
+        let mut outcome = Ok(());
+        for source in self.others_than(target) {
+            match Copier::new(self, source, target) {
+                Ok(copier) => {
+                    sources.push(copier.source_witness_since().await?);
+                    copier.copy_periods().await?;
+                }
+                Err(fault) => outcome = Err(fault),
             }
         }
 
         // The target is now a witness as far back as enough of its sources are. Even if that gains
         // nothing, the record shows that all prefixes were copied.
-        if let Some(since) = witness_since(sources, engine.quorum_config.masters) {
+        if let Some(since) = witness_since(sources, self.engine.quorum_config.masters) {
             let since = since.min(marker.since);
-            let key = &engine.core.written_record_key(target, WITNESS_KEY);
-            let record = engine.query(target, ask(&[b"GET", key])).await?;
-            let known = recorded_since(marker, &record);
+            let known = self.recorded_witness(target, marker).await?;
             if known.is_none_or(|known| since < known) {
+                let key = &self.engine.core.written_record_key(target, WITNESS_KEY);
                 let write = ask(&[b"SET", key, &witness_record(marker, since)]);
-                let written = engine.query(target, write).await;
+                let written = self.engine.query(target, write).await;
 
                 // A record that gains nothing only informs `doctor`, so a full master may refuse it.
                 if since < known.unwrap_or(marker.since) {
@@ -99,17 +62,56 @@ impl Repairs {
                 }
             }
         }
-        Ok(())
+        outcome
+    }
+
+    /// Whether [`repair_periods`](Self::repair_periods) would make `target` a witness of more periods.
+    pub(super) async fn would_gain_periods(&self, target: usize) -> Result<bool, Fault> {
+        let Some(marker) = self.marker_after_loss(target)? else {
+            return Ok(false);
+        };
+
+        let mut sources = Vec::new();
+        for source in self.others_than(target) {
+            let copier = Copier::new(self, source, target)?;
+            sources.push(copier.source_witness_since().await?);
+        }
+
+        let known = self.recorded_witness(target, marker).await?;
+        let since = witness_since(sources, self.engine.quorum_config.masters);
+        Ok(since.is_some_and(|since| since < known.unwrap_or(marker.since)))
+    }
+
+    /// The marker of `master`, if that may have lost records. Fails unless it votes.
+    fn marker_after_loss(&self, master: usize) -> Result<Option<Marker>, Fault> {
+        self.engine.links().check_voter(master, clock::now())?;
+        let marker = self.admission.marker(master);
+        Ok(marker.filter(|marker| marker.since > ServerTime::LONG_AGO))
+    }
+
+    fn others_than(&self, master: usize) -> impl Iterator<Item = usize> {
+        (0..self.engine.quorum_config.masters).filter(move |other| *other != master)
+    }
+
+    /// Since when a repair has made `master` a witness.
+    async fn recorded_witness(
+        &self,
+        master: usize,
+        marker: Marker,
+    ) -> Result<Option<ServerTime>, Fault> {
+        let key = &self.engine.core.written_record_key(master, WITNESS_KEY);
+        let record = self.engine.query(master, ask(&[b"GET", key])).await?;
+        Ok(recorded_since(marker, &record))
     }
 }
 
 impl Copier<'_> {
-    /// Returns since when the source was a witness before the copy.
-    async fn copy_periods(&self, room: Room) -> Result<ServerTime, Fault> {
+    /// Since when the source is a witness. That holds for a copy which begins afterwards.
+    async fn source_witness_since(&self) -> Result<ServerTime, Fault> {
         let engine = &self.repairs.engine;
         let source = self.source;
         let get = |key: &Vec<u8>| ask(&[b"GET", key]);
-        let since = match self.repairs.admission.marker(source) {
+        Ok(match self.repairs.admission.marker(source) {
             Some(marker) if marker.since > ServerTime::ZERO => {
                 let keys = witness_keys(&engine.core, source);
                 let keys = if engine.core.repairs_one_prefix() {
@@ -121,13 +123,20 @@ impl Copier<'_> {
             }
             // An unwatched master is assumed never to lose data.
             _ => ServerTime::ZERO,
-        };
+        })
+    }
 
+    pub(super) async fn copy_periods(&self) -> Result<(), Fault> {
+        let source = self.source;
+        let get = |key: &Vec<u8>| ask(&[b"GET", key]);
         let prefix = period_record_of(&[]);
         let mut cursor = 0;
         loop {
-            let page = scan(cursor, PERIOD_PATTERN);
-            let (next, mut keys) = scanned(&self.repairs.scan(source, page).await?)?;
+            let page = self
+                .repairs
+                .scan(source, scan(cursor, PERIOD_PATTERN))
+                .await;
+            let (next, mut keys) = scanned(&page.map_err(|fault| self.of_source(fault))?)?;
             keys.retain(|key| {
                 key.strip_prefix(&*prefix)
                     .is_some_and(|lock| self.repairs.covers(lock))
@@ -141,19 +150,13 @@ impl Copier<'_> {
                     fault.explained(&format!("while reading {key} on master {master}"))
                 })?;
                 let start = parse::text(&record).and_then(|text| text.parse().ok());
-                records.extend(start.map(|start| (key, start)));
+                records.extend(start.map(|start| Record::new(key, start)));
             }
-            if !records.is_empty() {
-                let mut targets = self.targets;
-                if room == Room::KeepForLocks {
-                    targets = self.repairs.targets_with_room(targets, &records).await?;
-                }
-                self.write_to(targets, |_| raise_keys(&records)).await?;
-            }
+            self.write(&records).await?;
 
             cursor = next;
             if cursor == 0 {
-                return Ok(since);
+                return Ok(());
             }
         }
     }

@@ -1,135 +1,158 @@
-//! Keeps an optional copy from taking the memory that a master needs for locks.
+//! The one way in which a repair writes what it copies: only as far as the target has room.
 //!
-//! A full master refuses locks or, if it evicts, deletes held ones. So a master gets no write at
-//! all unless it has room for the worst case.
+//! [`Capacity::room_for`] decides that. A master without room is complete if it lacks nothing.
 
-use super::super::fence_storage::room_in;
 use super::Repairs;
 use crate::master::commands::parse;
-use crate::master::keyspace::databases;
-use crate::master::restart::marker::info;
-use crate::master::{Fault, FaultKind, ask};
-use crate::quorum::Members;
-use futures_util::future::try_join_all;
-use redis::Value;
+use crate::master::keyspace::{databases, key_table};
+use crate::master::restart::marker::{info, never_evicts, number};
+use crate::master::{Fault, FaultKind, Reason, Script, ask};
+use crate::quorum::{Capacity, Room};
+use redis::{Cmd, Value};
 
-/// The bytes below `maxmemory` that are left to locks.
-const ROOM_FOR_LOCKS: u64 = 1 << 20;
-/// The most bytes per key that a server allocates at once for a larger table of keys.
-///
-/// Redis 6.0 takes up to four slots of 8 bytes. Later versions and Valkey take less.
-const TABLE_GROWTH_PER_KEY: u64 = 32;
-/// Allows for the copies of a key in the server's buffers, the script's arguments and the store.
-const COPIES_OF_A_KEY: u64 = 8;
-/// Pipelined reads take memory too, so a master that is short of room gets few at a time.
+/// The request takes memory too, so it is kept to about one page of a scan.
+const WRITES_AT_ONCE: usize = 512;
+/// So do pipelined reads, and a master that is short of room gets few at a time.
 const READS_AT_ONCE: usize = 32;
 
-/// How much of a target's memory a copy may take.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Room {
-    /// For a copy whose failure fails the repair, so that the operator restarts no other master.
-    UseAll,
-    /// For a copy whose failure is only a warning.
-    KeepForLocks,
+/// A number that only grows: a fencing counter, a floor or the record of a job.
+#[derive(Clone)]
+pub(super) struct Record {
+    pub(super) key: Vec<u8>,
+    /// The key that stands for a missing counter in bounded storage.
+    pub(super) floor: Option<Vec<u8>>,
+    pub(super) value: u64,
+}
+
+impl Record {
+    pub(super) fn new(key: Vec<u8>, value: u64) -> Self {
+        let floor = None;
+        Self { key, floor, value }
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        [&self.key].into_iter().chain(&self.floor)
+    }
 }
 
 impl Repairs {
-    /// Returns those of `targets` that have room for `records`.
-    ///
-    /// Fails if any other lacks a record, or has an older one.
-    pub(super) async fn targets_with_room(
+    /// Raises `records` on `target`, or fails before the first write for which that has no room.
+    pub(super) async fn raise_within_room(
         &self,
-        targets: Members,
-        records: &[(Vec<u8>, u64)],
-    ) -> Result<Members, Fault> {
-        let check = async |target| {
-            let objection = match self.missing_room(target, records).await {
-                Ok(None) => return Ok(Some(target)),
-                Ok(Some(needed)) => nearly_full(target, needed),
-                Err(refusal) if refusal.is_unsupported() => refusal,
-                Err(fault) => return Err(fault),
-            };
+        target: usize,
+        records: &[Record],
+    ) -> Result<(), Fault> {
+        for batch in records.chunks(WRITES_AT_ONCE) {
+            let mut batch = batch.to_vec();
 
-            match self.has_records(target, records).await? {
-                true => Ok(None),
-                false => Err(objection),
+            // It may have room for those that it lacks, which after a clean restart are few.
+            if self.objection(target, &batch).await?.is_some() {
+                batch = self.lacking(target, &batch).await?;
+                if batch.is_empty() {
+                    continue;
+                }
+                if let Some(objection) = self.objection(target, &batch).await? {
+                    return Err(objection);
+                }
             }
+
+            self.engine.query(target, raise(&batch)).await?;
+        }
+        Ok(())
+    }
+
+    /// Why `master` must not get `records`, if so.
+    async fn objection(&self, master: usize, records: &[Record]) -> Result<Option<Fault>, Fault> {
+        let capacity = match self.capacity(master).await {
+            Err(refusal) if refusal.is_unsupported() => {
+                let refusal = refusal.explained("a repair needs INFO to see that its copy fits");
+                return Ok(Some(refusal.because(Reason::ForbiddenInfo)));
+            }
+            result => result?,
         };
 
-        let checked = try_join_all(targets.iter().map(check)).await?;
-        Ok(checked.into_iter().flatten().collect())
+        let name_bytes: usize = records.iter().flat_map(Record::keys).map(Vec::len).sum();
+        let room = capacity.room_for(records.len() as u64, name_bytes as u64);
+        Ok(match room {
+            Room::Enough => None,
+            Room::Short { needed } => Some(nearly_full(master, needed)),
+            Room::Unknown => Some(unknown_room()),
+        })
     }
 
-    async fn has_records(&self, master: usize, records: &[(Vec<u8>, u64)]) -> Result<bool, Fault> {
-        let start_of = |reply: &Value| parse::text(reply)?.parse::<u64>().ok();
-
-        for batch in records.chunks(READS_AT_ONCE) {
-            let reads = batch.iter().map(|(key, _)| ask(&[b"GET", key])).collect();
-            let stored = self.engine.query_many(master, reads).await?;
-            let mut pairs = stored.iter().zip(batch);
-            if pairs.any(|(reply, (_, start))| start_of(reply) < Some(*start)) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    /// The bytes that `master` needs before it gets `records`, if it has fewer left.
-    async fn missing_room(
-        &self,
-        master: usize,
-        records: &[(Vec<u8>, u64)],
-    ) -> Result<Option<u64>, Fault> {
+    async fn capacity(&self, master: usize) -> Result<Capacity, Fault> {
         let section = async |name| {
             let reply = self.engine.query(master, info(name)).await?;
             Ok::<_, Fault>(parse::text(&reply).unwrap_or_default().to_owned())
         };
 
-        let Some(room) = room_in(&section("memory").await?) else {
-            return Ok(None);
+        let memory = section("memory").await?;
+        let (limit, used) = match (number(&memory, "maxmemory"), number(&memory, "used_memory")) {
+            (Some(0), _) => return Ok(Capacity::Unlimited),
+            (Some(limit), Some(used)) => (limit, used),
+            _ => {
+                let may_evict = !never_evicts(&memory);
+                return Ok(Capacity::Unknown { may_evict });
+            }
         };
 
-        let needed = needed_room(&section("keyspace").await?, records);
-        Ok((room < needed).then_some(needed))
+        let server = self.engine.endpoints[master].server();
+        let database = server.map_or(0, |server| server.info.redis_settings().db());
+        let counts = databases(&section("keyspace").await?).remove(&database);
+        Ok(Capacity::Limited {
+            limit,
+            used,
+            keys: counts.and_then(|counts| counts.keys).unwrap_or(0),
+            table: key_table(&section("server").await?),
+        })
+    }
+
+    /// Those of `records` that are missing or lower on `master`.
+    async fn lacking(&self, master: usize, records: &[Record]) -> Result<Vec<Record>, Fault> {
+        let number_in = |reply: &Value| parse::text(reply)?.parse::<u64>().ok();
+        let mut lacking = Vec::new();
+
+        for batch in records.chunks(READS_AT_ONCE) {
+            let keys = batch.iter().flat_map(Record::keys);
+            let reads = keys.map(|key| ask(&[b"GET", key])).collect();
+            let mut replies = self.engine.query_many(master, reads).await?.into_iter();
+
+            for record in batch {
+                let values = Vec::from_iter(replies.by_ref().take(record.keys().count()));
+                let stored = values.iter().find(|value| **value != Value::Nil);
+                if stored.and_then(number_in) < Some(record.value) {
+                    lacking.push(record.clone());
+                }
+            }
+        }
+        Ok(lacking)
     }
 }
 
-/// The bytes that a master with this `keyspace` section needs before it gets `records`.
-///
-/// When a table grows depends on the server, its version and its history. So there must always
-/// be room for the table of the largest database to do so.
-fn needed_room(keyspace: &str, records: &[(Vec<u8>, u64)]) -> u64 {
-    let sizes = databases(keyspace).into_values();
-    let keys = sizes.filter_map(|counts| counts.keys).max().unwrap_or(0);
-    let table = TABLE_GROWTH_PER_KEY.saturating_mul(keys.saturating_add(records.len() as u64));
-
-    let key_bytes: usize = records.iter().map(|(key, _)| key.len()).sum();
-    let request = COPIES_OF_A_KEY.saturating_mul(key_bytes as u64);
-
-    ROOM_FOR_LOCKS.saturating_add(table).saturating_add(request)
+/// Either all of `records` have a floor, or none.
+fn raise(records: &[Record]) -> Cmd {
+    let keys = records.iter().map(|record| &record.key);
+    let floors = records.iter().filter_map(|record| record.floor.as_ref());
+    let mut cmd = Script::Spread.eval(keys.chain(floors));
+    for record in records {
+        cmd.arg(record.value);
+    }
+    cmd
 }
 
 fn nearly_full(master: usize, needed: u64) -> Fault {
     // The copy may take that room, and its next page needs as much again.
     let megabytes = needed.div_ceil(1_000_000) * 2;
     let detail = format!(
-        "raise the maxmemory of master {} by at least {megabytes} MB",
+        "it lacks records, and has no room for them; raise the maxmemory of master {} by at least \
+         {megabytes} MB",
         master + 1
     );
     Fault::with_detail(FaultKind::OutOfMemory, detail)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_room_covers_the_next_table_of_the_largest_database() {
-        let spare = |keyspace| needed_room(keyspace, &[]) - ROOM_FOR_LOCKS;
-
-        // With this many keys, Redis 6.0 allocates 8 MiB once a snapshot has ended.
-        let keyspace = "# Keyspace\r\ndb0:keys=3000,expires=0\r\ndb2:keys=262145,expires=7\r\n";
-        assert!(spare(keyspace) >= 8 << 20);
-        assert_eq!(spare("# Keyspace\r\n"), 0);
-    }
+fn unknown_room() -> Fault {
+    let detail = "it lacks records, and INFO shows neither its free memory nor the policy noeviction, \
+                  so a copy could evict held locks; set that policy while you repair";
+    Fault::with_detail(FaultKind::BadSetting, detail)
 }

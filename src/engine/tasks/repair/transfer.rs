@@ -5,7 +5,7 @@ use super::jump::Jump;
 use super::{Repairs, Source, highest_floor};
 use crate::master::restart::repair::{self, Repaired};
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{Fence, Members, RepairStep};
+use crate::quorum::{Fence, RepairStep};
 use std::sync::Arc;
 
 #[derive(Clone, Copy)]
@@ -59,7 +59,7 @@ impl Transfer<'_> {
                         repairs,
                         source,
                         id: ids[source].clone(),
-                        targets: Members::from_iter([target]),
+                        target,
                         jump: jump.filter(|_| matches!(method, Method::Jump(_))),
                     };
                     stages[source] = Some(copier.copy(stage).await?);

@@ -6,7 +6,6 @@
 //! Invariant: this only raises values. It writes no marker and no record of a repair, so a client
 //! with restart detection judges the masters as it would have before.
 
-use super::room::Room;
 use super::{Repairs, changed, name_permission};
 use crate::answer::Answer;
 use crate::master::commands::parse;
@@ -36,20 +35,15 @@ impl Repairs {
         }
 
         // Any master may have the last copy of a counter, so a quorum of sources is not enough.
-        let copy = async |source| {
-            if all.len() == 1 {
-                return Ok(());
-            }
-            self.copy_counters_to_all(source).await?;
-            self.copy_periods_to_all(source, Room::UseAll).await?;
+        let mut answers = self.share(all).await;
 
-            // A scan's cursor means nothing to another process, which would skip keys.
-            match run_id(source) == run_ids[source] {
-                true => Ok(()),
-                false => Err(changed()),
+        // A scan's cursor means nothing to another process, which would skip keys.
+        for master in all.iter() {
+            if answers[master].is_granted() && run_id(master) != run_ids[master] {
+                answers[master] = Answer::Failed(changed());
             }
-        };
-        Some(name_permission(engine.on_each(all, copy).await))
+        }
+        Some(name_permission(answers))
     }
 
     /// Reads the marker with a plain `GET`, which needs no permission for `INFO`. A marker that is

@@ -19,6 +19,9 @@ use crate::simulation::world::World;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const FLOOR: &str = "quorumlock:floor:5";
+const JOB: &str = "quorumlock:done:job";
+const NEARLY_FULL: &str = "$40\r\nused_memory:9500000\r\nmaxmemory:9900000\r\n\r\n";
+const NO_ROOM: &str = "raise the maxmemory of master 3";
 const PREFIXED_RECORD: &str = "quorumlock:fence:quorumlock:p:quorumlock:repair";
 const SCAN_OF_COUNTERS: &str = "SCAN 0 MATCH quorumlock:f*";
 const SCAN_OF_PERIODS: &str = "SCAN 0 MATCH quorumlock:done:*";
@@ -120,35 +123,37 @@ fn a_repair_fails_if_a_master_has_lost_its_data_while_another_was_repaired() {
     });
 }
 
-/// Master 2 is being admitted again when its records are due to be copied, and votes soon afterwards.
-/// Without them, master 0 would go on refusing at-most-once jobs.
+/// Master 2 is reconnecting, or being admitted again, when its records are due to be copied. It votes
+/// soon afterwards. Without them, master 0 would go on refusing at-most-once jobs.
 #[test]
 fn a_repair_fails_if_it_has_passed_over_a_source_of_periods() {
-    passes_with(&masters(3), async |world| {
-        let redlock = connect(world, builder(world)).await;
-        lose_data(world, &redlock, &[0]).await;
-        next_token(&redlock, "a").await;
-        until(|| recorded_repair(world, 0).is_some()).await;
+    for step in ["HELLO", "EVAL Swap"] {
+        passes_with(&masters(3), async |world| {
+            let redlock = connect(world, builder(world)).await;
+            lose_data(world, &redlock, &[0]).await;
+            next_token(&redlock, "a").await;
+            until(|| recorded_repair(world, 0).is_some()).await;
 
-        answer(world, 1, &[("MATCH quorumlock:done:*", EMPTY_PAGE)]);
-        let reconnection = async {
-            sleep(TTL / 4).await;
-            let gate = Gate::before(world, 2, "EVAL Swap");
-            world.network.break_sockets(Link(Some(0), Some(2)), now());
-            gate.reached().await;
+            answer(world, 1, &[("MATCH quorumlock:done:*", EMPTY_PAGE)]);
+            let reconnection = async {
+                sleep(TTL / 4).await;
+                let gate = Gate::before(world, 2, step);
+                world.network.break_sockets(Link(Some(0), Some(2)), now());
+                gate.reached().await;
 
-            // The copy of the periods goes on, but the repair cannot end yet.
-            answer(world, 1, &[("MATCH quorumlock:f*", EMPTY_PAGE)]);
-            sleep(MOMENT).await;
-            gate.open();
-            until_all_vote(world, &redlock).await;
-            answer(world, 1, &[]);
-        };
+                // The copy of the periods goes on, but the repair cannot end yet.
+                answer(world, 1, &[("MATCH quorumlock:f*", EMPTY_PAGE)]);
+                sleep(MOMENT).await;
+                gate.open();
+                until_all_vote(world, &redlock).await;
+                answer(world, 1, &[]);
+            };
 
-        let (result, ()) = tokio::join!(biased; redlock.repair_masters(), reconnection);
-        let error = format!("{:#}", result.unwrap_err());
-        assert!(error.contains("changed during the repair"), "{error}");
-    });
+            let (result, ()) = tokio::join!(biased; redlock.repair_masters(), reconnection);
+            let error = format!("{:#}", result.unwrap_err());
+            assert!(error.contains("master 3 was not available"), "{error}");
+        });
+    }
 }
 
 /// The last token may have been on masters 0, 1 and 2.
@@ -167,12 +172,12 @@ fn a_master_that_needs_a_repair_is_no_source_for_another() {
     });
 }
 
-/// Only a refusal by the ACL, or a failure of what is optional, may leave a part of a repair undone.
 #[test]
 fn a_repair_fails_if_a_step_fails() {
     for (lost, master, request, error) in [
         (&[0][..], 0, "EVAL Spread 1 quorumlock:done:p:job", FULL),
         (&[0], 0, "SET quorumlock:periods", FULL),
+        (&[], 0, "EVAL Spread 1 quorumlock:done:p:job", FULL),
         (&[], 1, SCAN_OF_PERIODS, LOADING),
         (&[], 1, "GET quorumlock:fence:other", LOADING),
     ] {
@@ -188,57 +193,91 @@ fn a_repair_fails_if_a_step_fails() {
     }
 }
 
+/// Each kind of record is copied to a master that has lost it, and to one that has missed it.
 #[test]
-fn a_jobs_record_is_shared_with_a_master_only_once_it_shows_room() {
-    const RECORD: &str = "quorumlock:done:job";
-    const NEARLY_FULL: &str = "$40\r\nused_memory:9500000\r\nmaxmemory:9900000\r\n\r\n";
+fn a_record_is_copied_to_a_master_only_once_it_shows_room() {
     const HALF_FULL: &str = "$40\r\nused_memory:5000000\r\nmaxmemory:9900000\r\n\r\n";
-    const FEW_KEYS: &str = "$24\r\ndb0:keys=100,expires=0\r\n\r\n";
-    const MANY_KEYS: &str = "$27\r\ndb0:keys=262000,expires=0\r\n\r\n";
-    const NO_ROOM: &str = "raise the maxmemory of master 3";
-    const UNKNOWN: &str = "warning: the records of periodic jobs";
+    const NO_LIMIT_SHOWN: &str = "$21\r\nused_memory:5000000\r\n\r\n";
+    const NEVER_EVICTS: &str = "$29\r\nmaxmemory_policy:noeviction\r\n\r\n";
+    const FULL_TABLE: &str = "$27\r\ndb0:keys=229376,expires=0\r\n\r\n";
 
-    for (memory, keyspace, warning) in [
-        (NEARLY_FULL, FEW_KEYS, NO_ROOM),
-        (HALF_FULL, MANY_KEYS, NO_ROOM),
-        (FORBIDDEN, FEW_KEYS, UNKNOWN),
-        (HALF_FULL, FORBIDDEN, UNKNOWN),
-    ] {
-        passes_with(&masters(3), async |world| {
+    let plan = Plan {
+        floors: true,
+        ..masters(3)
+    };
+    let obstacles = [
+        (NEARLY_FULL, FULL_TABLE, NO_ROOM),
+        (HALF_FULL, FULL_TABLE, NO_ROOM),
+        (NO_LIMIT_SHOWN, FULL_TABLE, "could evict held locks"),
+        (FORBIDDEN, FULL_TABLE, "+info"),
+        (HALF_FULL, FORBIDDEN, "+info"),
+    ];
+
+    for (record, lost) in [JOB, COUNTER, FLOOR]
+        .into_iter()
+        .flat_map(|key| [(key, &[][..]), (key, &[2])])
+    {
+        passes_with(&plan, async |world| {
             let redlock = connect(world, builder(world)).await;
-            set(world.server_of(0), RECORD, 7);
+            set(world.server_of(0), record, 7);
+            lose_data(world, &redlock, lost).await;
 
-            let sections = [("INFO memory", memory), ("INFO keyspace", keyspace)];
-            answer(world, 2, &sections);
-            redlock.repair_masters().await.unwrap();
-            assert!(has_warned(&redlock, warning));
-            assert_eq!(get(world.server_of(2), RECORD), None);
-            assert_eq!(next_token(&redlock, "a").await, (1, false));
+            for (memory, keyspace, remedy) in obstacles {
+                answer(
+                    world,
+                    2,
+                    &[("INFO memory", memory), ("INFO keyspace", keyspace)],
+                );
+                let error = redlock.repair_masters().await.unwrap_err().to_string();
+                assert!(error.contains(remedy), "{error}");
+                assert_eq!(get(world.server_of(2), record), None);
 
-            answer(world, 2, &[("INFO memory", HALF_FULL)]);
+                // Another restart could lose what the first has left on one master.
+                let may_go_on = remedy == NO_ROOM && lost.is_empty();
+                assert_eq!(error.contains("restart the next"), may_go_on, "{error}");
+            }
+
+            answer(world, 2, &[("INFO memory", NEVER_EVICTS)]);
             redlock.repair_masters().await.unwrap();
-            assert_eq!(get(world.server_of(2), RECORD).as_deref(), Some("7"));
+            assert_eq!(get(world.server_of(2), record).as_deref(), Some("7"));
         });
     }
 }
 
 #[test]
-fn a_master_without_room_causes_a_warning_only_if_its_record_is_behind() {
-    const RECORD: &str = "quorumlock:done:job";
-    const FULL: &str = "$40\r\nused_memory:9900000\r\nmaxmemory:9900000\r\n\r\n";
+fn a_master_without_room_fails_a_repair_only_if_its_record_is_behind() {
+    for record in [JOB, COUNTER] {
+        for (stored, is_behind) in [(6, true), (7, false), (8, false)] {
+            passes_with(&masters(3), async |world| {
+                let redlock = connect(world, builder(world)).await;
+                set(world.server_of(0), record, 7);
+                set(world.server_of(2), record, stored);
 
-    for (stored, is_behind) in [(6, true), (7, false), (8, false)] {
-        passes_with(&masters(3), async |world| {
-            let redlock = connect(world, builder(world)).await;
-            set(world.server_of(0), RECORD, 7);
-            set(world.server_of(2), RECORD, stored);
-
-            answer(world, 2, &[("INFO memory", FULL)]);
-            redlock.repair_masters().await.unwrap();
-            assert_eq!(has_warned(&redlock, "maxmemory of master 3"), is_behind);
-            assert_eq!(get(world.server_of(2), RECORD), Some(stored.to_string()));
-        });
+                answer(world, 2, &[("INFO memory", NEARLY_FULL)]);
+                assert_eq!(redlock.repair_masters().await.is_err(), is_behind);
+                assert_eq!(get(world.server_of(2), record), Some(stored.to_string()));
+                assert_eq!(get(world.server_of(1), record).as_deref(), Some("7"));
+            });
+        }
     }
+}
+
+#[test]
+fn a_repair_in_the_background_waits_for_room() {
+    passes_with(&masters(3), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        set(world.server_of(0), "quorumlock:fence:idle", 7);
+        lose_data(world, &redlock, &[2]).await;
+
+        answer(world, 2, &[("INFO memory", NEARLY_FULL)]);
+        next_token(&redlock, "a").await;
+        sleep(TTL).await;
+        assert_eq!(get(world.server_of(2), "quorumlock:fence:idle"), None);
+        assert_eq!(recorded_repair(world, 2), None);
+
+        answer(world, 2, &[]);
+        until(|| recorded_repair(world, 2).is_some()).await;
+    });
 }
 
 #[test]

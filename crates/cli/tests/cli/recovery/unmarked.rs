@@ -90,13 +90,17 @@ fn a_repair_with_a_narrow_acl_fails_only_beside_another_prefix() {
 }
 
 #[test]
-fn a_repair_without_restart_detection_needs_no_info() {
+fn a_repair_without_restart_detection_needs_info_only_to_write() {
     let fleet = undeclared(3);
     tell(&fleet[2..], "SET quorumlock:fence:a 7");
     let restricted = client(as_user(&fleet, "+@all -@dangerous ~* &*"));
 
-    restricted.run("masters repair").expect(0);
+    let said = restricted.run("masters repair");
+    assert!(said.expect(69).err.contains("+info"), "{said:?}");
+
+    client(fleet.urls()).run("masters repair").expect(0);
     assert_eq!(fleet[0].get("quorumlock:fence:a").unwrap(), b"7");
+    restricted.run("masters repair").expect(0);
     assert_unmarked(&fleet);
 }
 

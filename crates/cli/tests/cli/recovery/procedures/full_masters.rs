@@ -3,7 +3,7 @@
 use quorumlock_masters::{Fleet, Server};
 
 use super::workload::{assert_undisturbed, refusals_during};
-use super::{findings, operator, printed, remedy, server, start, teams};
+use super::{findings, operator, printed, remedy, section, server, start, teams};
 use crate::recovery::{JUMPED, Outcome, tell};
 
 /// The value of every counter that [`add_counters`] writes.
@@ -52,7 +52,7 @@ pub(super) fn set_limit(fleet: &[Server], limit: impl Fn(u64) -> u64) {
     }
 }
 
-fn fill_to(fleet: &[Server], percent: u64) {
+pub(super) fn fill_to(fleet: &[Server], percent: u64) {
     set_limit(fleet, |used| used * 100 / percent);
 }
 
@@ -195,8 +195,7 @@ fn full_masters_grant_locks_again_after_the_migration() {
         assert!(said.expect(69).err.contains("out of memory"), "{said:?}");
     }
 
-    // A rolling restart with a higher limit gets no further than its first master.
-    fleet[2].restart();
+    // Until they have room, the masters cannot get each other's counters.
     let said = operator.run(&repair);
     assert!(said.expect(69).err.contains("out of memory"), "{said:?}");
 
@@ -231,25 +230,74 @@ fn masters_that_have_restarted_full_are_migrated_too() {
     assert_nothing_is_forgotten(&fleet);
 }
 
+/// Three full masters, each of which has missed a token and a job, as they do when they fill up.
+fn filled_by_other_data() -> Fleet {
+    let fleet = in_use();
+    add_counters(&fleet, 5_000);
+    add_keys(&fleet, "cache:", 50_000);
+
+    // Masters that have ever restarted take part in a repair differently.
+    let operator = operator(&fleet.urls());
+    fleet[2].restart();
+    operator.run("masters repair").expect(0);
+
+    for (index, server) in fleet.chunks(1).enumerate() {
+        let name = format!("missed-{index}");
+        let [team, _] = teams(&fleet.urls());
+        team.token(&name);
+        assert_eq!(team.job(&name), Outcome::Ran);
+        let keys = format!("quorumlock:done:locks:{name} quorumlock:fence:locks:{name}");
+        tell(server, &format!("DEL {keys}"));
+    }
+    fill_to(&fleet, 110);
+    fleet
+}
+
 #[test]
 #[ignore = "slow"]
-fn masters_that_other_data_has_filled_get_a_higher_limit() {
+fn an_administrator_gives_full_masters_a_higher_limit() {
     let [.., repair] = printed::<3>("operating.md", "The masters are full");
-    let by_command = |fleet: &Fleet| fill_to(fleet, 50);
+    let fleet = filled_by_other_data();
+
+    refusals_during(&teams(&fleet.urls()), || {
+        fill_to(&fleet, 50);
+        operator(&fleet.urls()).run(&repair).expect(0);
+    });
+    assert_nothing_is_forgotten(&fleet);
+}
+
+#[test]
+#[ignore = "slow"]
+fn without_an_administrator_full_masters_get_a_higher_limit_one_at_a_time() {
+    const GO_ON: &str = "you may restart the next one";
+    assert!(section("operating.md", "The masters are full").contains(GO_ON));
+    let [doctor, _, repair] = printed("operating.md", "The masters are full");
+    let fleet = filled_by_other_data();
+    let operator = operator(&fleet.urls());
+    let teams = teams(&fleet.urls());
+    assert!(!operator.run(&doctor).out.contains("bound-fences"));
+
     // The servers' own configuration has no limit.
-    let by_restart = |fleet: &Fleet| fleet.iter().for_each(Server::restart);
+    refusals_during(&teams, || {
+        for server in &fleet[..2] {
+            server.restart();
+            let said = operator.run(&repair);
+            assert!(said.expect(69).err.contains(GO_ON), "{said:?}");
+        }
+    });
+    assert_undisturbed(&teams, || {
+        fleet[2].restart();
+        operator.run(&repair).expect(0);
+    });
 
-    for raise in [by_command, by_restart] {
-        let fleet = in_use();
-        add_counters(&fleet, 5_000);
-        add_keys(&fleet, "cache:", 50_000);
-        fill_to(&fleet, 110);
-
-        refusals_during(&teams(&fleet.urls()), || {
-            raise(&fleet);
-            operator(&fleet.urls()).run(&repair).expect(0);
-        });
-        assert_nothing_is_forgotten(&fleet);
+    // A restart of all at once would have made tokens jump, and refused the job that is due.
+    assert_nothing_is_forgotten(&fleet);
+    for team in &teams {
+        assert!(team.token("first").0 < JUMPED);
+        assert_eq!(team.job("due"), Outcome::Ran);
+    }
+    for index in 0..3 {
+        assert_eq!(teams[0].job(&format!("missed-{index}")), Outcome::Skipped);
     }
 }
 

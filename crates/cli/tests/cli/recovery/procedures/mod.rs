@@ -4,6 +4,7 @@
 mod certificates;
 mod forced_release;
 mod full_masters;
+mod incomplete_repairs;
 mod list;
 mod second_team;
 mod shared_records;

@@ -1,4 +1,4 @@
-//! A repair copies the records of periodic jobs to every master that can take them.
+//! A repair copies the records of periodic jobs to every master, or fails.
 
 use quorumlock_masters::{Flavour, Fleet, Server};
 
@@ -6,9 +6,8 @@ use super::full_masters::{add_keys, set_limit, used_memory};
 use super::{operator, start, teams};
 use crate::recovery::{Outcome, Shell, tell};
 
-/// A rolling restart may be about to correct its setting.
 #[test]
-fn a_master_that_refuses_writes_and_has_missed_a_job_fails_no_repair() {
+fn a_master_that_refuses_writes_and_has_missed_a_job_fails_the_repair() {
     for setting in ["maxmemory", "min-replicas-to-write"] {
         let fleet = start(3);
         let operator = operator(&fleet.urls());
@@ -17,8 +16,11 @@ fn a_master_that_refuses_writes_and_has_missed_a_job_fails_no_repair() {
         assert_eq!(teams(&fleet.urls())[0].job("daily"), Outcome::Ran);
 
         let said = operator.run("masters repair");
-        let warnings = said.expect(0).err.matches("not copied to every master");
-        assert_eq!(warnings.count(), 1, "{said:?}");
+        assert!(said.expect(69).err.contains("master 3 ("), "{said:?}");
+
+        // The restart corrects its setting.
+        fleet[2].restart();
+        operator.run("masters repair").expect(0);
     }
 }
 
@@ -37,21 +39,20 @@ fn sharing_the_records_of_jobs_fills_no_master() {
         let said = operator.run("masters repair");
         let room = limit.saturating_sub(used_memory(&fleet[2]));
         assert!(room > 300_000, "{room} bytes are left");
-        for words in ["not copied to every master", "maxmemory of master 3"] {
-            assert!(said.expect(0).err.contains(words), "{said:?}");
-        }
+        assert!(
+            said.expect(69).err.contains("maxmemory of master 3"),
+            "{said:?}"
+        );
 
         set_limit(&fleet[2..], |used| used + 20_000_000);
-        let said = operator.run("masters repair");
-        assert!(!said.expect(0).err.contains("not copied"), "{said:?}");
+        operator.run("masters repair").expect(0);
         let mut records = fleet[2].keys();
         records.retain(|key| key.starts_with(b"quorumlock:done:"));
         assert_eq!(records.len(), 50_000);
 
         // A master that has all records needs no room for them.
-        set_limit(&fleet[2..], |used| used + 900_000);
-        let said = operator.run("masters repair");
-        assert!(!said.expect(0).err.contains("not copied"), "{said:?}");
+        set_limit(&fleet[2..], |used| used + 300_000);
+        operator.run("masters repair").expect(0);
     }
 }
 
@@ -67,7 +68,7 @@ fn the_records_of_jobs_are_not_shared_with_a_master_whose_room_is_unknown() {
     let without_memory = "ACL SETUSER operator -info +info|server +info|replication";
     tell(&fleet, without_memory);
     let said = operator.run("masters repair");
-    assert!(said.expect(0).err.contains("'info"), "{said:?}");
+    assert!(said.expect(69).err.contains("+info"), "{said:?}");
     assert_eq!(fleet[2].keys(), keys_before);
 
     tell(&fleet, "ACL SETUSER operator +info");
@@ -81,7 +82,7 @@ fn the_records_of_jobs_are_not_shared_with_a_master_whose_room_is_unknown() {
 }
 
 #[test]
-fn a_jobs_record_of_another_type_fails_no_repair() {
+fn a_jobs_record_of_another_type_fails_the_repair() {
     let fleet = start(3);
     let operator = operator(&fleet.urls());
     operator.run("masters admit").expect(0);
@@ -89,9 +90,7 @@ fn a_jobs_record_of_another_type_fails_no_repair() {
     tell(&fleet[..1], &format!("LPUSH {key} 1"));
 
     let said = operator.run("masters repair");
-    for words in ["not copied to every master", key] {
-        assert!(said.expect(0).err.contains(words), "{said:?}");
-    }
+    assert!(said.expect(69).err.contains(key), "{said:?}");
 }
 
 /// Repairs a master that has `keys` keys and `room` bytes left, and lacks a thousand records.
@@ -109,11 +108,11 @@ fn assert_room_is_left_for_a_larger_table(flavour: &Flavour, keys: usize, room: 
     let limit = used_memory(&fleet[2]) + room;
     set_limit(&fleet[2..], |_| limit);
     let said = shell.run("masters repair");
-    assert_eq!(key_count(), keys_before);
+    assert!(key_count() < keys_before + 200, "the table has grown");
 
     // Following the advice once is enough, although the table then grows.
     let advice = "raise the maxmemory of master 3 by at least ";
-    let (_, amount) = said.expect(0).err.split_once(advice).unwrap();
+    let (_, amount) = said.expect(69).err.split_once(advice).unwrap();
     let megabytes: u64 = amount.split_once(" MB").unwrap().0.parse().unwrap();
     set_limit(&fleet[2..], |_| limit + megabytes * 1_000_000);
     let said = shell.run("masters repair");
@@ -159,7 +158,7 @@ fn the_records_of_jobs_are_shared_with_a_nearly_full_master_that_has_few_keys() 
 }
 
 /// Repairs three masters, of which the first `holders` have records with names of `length` bytes.
-/// The third master evicts, holds a lock and has `room` bytes left. Returns the warnings.
+/// The third master evicts, holds a lock and has `room` bytes left. Returns the errors.
 fn repair_beside_a_lock(flavour: &Flavour, holders: usize, length: usize, room: u64) -> String {
     let fleet = Fleet::with(3, |_| Server::builder().flavour(flavour.clone())).unwrap();
     let shell = Shell::new(fleet.urls());
@@ -172,7 +171,7 @@ fn repair_beside_a_lock(flavour: &Flavour, holders: usize, length: usize, room: 
     set_limit(&fleet[2..], |used| used + room);
     let said = shell.run("masters repair");
     assert!(fleet[2].exists("lock"), "{said:?}");
-    said.expect(0).err.clone()
+    said.err.clone()
 }
 
 /// The request itself takes memory, even if it changes nothing.
@@ -188,8 +187,8 @@ fn records_that_a_nearly_full_master_has_are_not_sent_to_it_again() {
 #[test]
 #[ignore = "needs redis-8"]
 fn records_with_long_names_need_more_room() {
-    let warnings = repair_beside_a_lock(&Flavour::Redis8, 2, 1_000, 1_250_000);
-    assert!(warnings.contains("maxmemory of master 3"), "{warnings}");
+    let errors = repair_beside_a_lock(&Flavour::Redis8, 2, 1_000, 1_250_000);
+    assert!(errors.contains("maxmemory of master 3"), "{errors}");
 }
 
 /// On Valkey, a whole page of pipelined reads takes more than this room.
