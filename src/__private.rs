@@ -8,12 +8,21 @@ pub use crate::engine::Clearance;
 #[cfg(feature = "durations")]
 pub use crate::lock::settings;
 pub use crate::master::commands::entry::Removed;
+pub use crate::master::commands::ledger::LEDGER_ACL;
 pub use crate::master::{Reason, keyspace, layout};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::front_ends::*;
 #[cfg(feature = "postgres")]
 pub use crate::postgres::listing::{ListedLock, Listing, list_locks};
+pub use crate::quorum::eviction::Eviction;
 pub use crate::telemetry::{categories_warning, samples};
+
+/// Makes a handle ignore the ledger. That is for locks that other code may release with a bare `DEL`,
+/// which would leave their entries.
+pub fn without_ledger(mut builder: crate::Builder) -> crate::Builder {
+    builder.keeps_ledger = false;
+    builder
+}
 
 /// How long a lock has been held, once that is a whole TTL.
 pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<std::time::Duration> {

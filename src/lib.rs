@@ -57,7 +57,7 @@
 //! 30 s. A request without [`wait`](Lock::wait) waits without limit.
 //!
 //! A minority of the masters may be down, but **one master that loses a key unnoticed can allow a
-//! second holder**, as after an eviction, a flush or a clock step. The first holder's work then goes
+//! second holder**, as after a `DEL` or a step of its clock. The first holder's work then goes
 //! on until an extension reveals the loss. "Ways to get two holders", in the repository's
 //! `docs/guarantees.md`, lists every case and what prevents it.
 //!

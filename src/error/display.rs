@@ -256,6 +256,9 @@ fn hint(fault: &Fault) -> Option<&'static str> {
         FaultKind::NoPermission if reason == Some(Reason::ForbiddenRepair) => {
             "run this as a user with ~quorumlock:*, such as `operator` in docker/masters/users.conf"
         }
+        FaultKind::NoPermission if reason == Some(Reason::ForbiddenLedger) => {
+            "grant those permissions, or set that policy; a server that evicts a held lock would grant it twice"
+        }
         FaultKind::NoPermission if reason == Some(Reason::ForbiddenMarker) => {
             "grant that permission; with the restart mode `off`, a restart can give a second holder"
         }

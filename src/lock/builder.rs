@@ -51,6 +51,7 @@ pub struct Builder {
     probing: bool,
     pub(super) restarts: Restarts,
     pub(crate) roll_call: Duration,
+    pub(crate) keeps_ledger: bool,
     fence_jump: Option<bool>,
     warn_held_percent: u32,
 }
@@ -103,6 +104,7 @@ impl Builder {
             probing: true,
             restarts: Restarts::default(),
             roll_call: ROLL_CALL,
+            keeps_ledger: true,
             fence_jump: None,
             warn_held_percent: WARN_HELD_PERCENT,
         }
@@ -376,6 +378,7 @@ impl Builder {
             groups: self.groups()?,
             watchful: self.restarts == Restarts::Watchful,
             fence_jump: self.fence_jump.map_or_else(fence_jump_variable, Ok)?,
+            keeps_ledger: self.keeps_ledger,
             connect_timeout,
             wake_ups: self.wake_ups,
             fair: self.fair && self.wake_ups,

@@ -205,6 +205,8 @@ pub enum Reason {
     SystemAuthorities,
     /// The ACL forbids a key or a channel, rather than a command.
     ForbiddenKey,
+    /// The server can evict, and its ACL forbids the ledger.
+    ForbiddenLedger,
     /// The ACL forbids a record without which a failover would go unnoticed.
     ForbiddenLineage,
     /// The server forbids the restart marker, or a command that keeps it.
@@ -344,6 +346,12 @@ impl Fault {
     /// Sets the reason, unless the server's answer has given one.
     pub(crate) fn because(mut self, reason: Reason) -> Self {
         self.reason.get_or_insert(reason);
+        self
+    }
+
+    /// Replaces the reason.
+    pub(crate) fn instead_because(mut self, reason: Reason) -> Self {
+        self.reason = Some(reason);
         self
     }
 

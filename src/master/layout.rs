@@ -14,6 +14,8 @@ pub(crate) const CAUSE_KEY: &str = "quorumlock:cause";
 pub(crate) const CONFIRM_KEY: &str = "quorumlock:confirm";
 /// Holds `RUN_ID SINCE END`: for external locks, that marker's quarantine ends at the server time `END`.
 pub(crate) const FLUSH_KEY: &str = "quorumlock:flushed";
+/// Lists the holders of all locks, on a master that can evict; see `commands/ledger.rs`.
+pub const LEDGER_KEY: &str = "quorumlock:ledger";
 /// Records the replication ID under which a promoted server was admitted.
 pub(crate) const LINEAGE_KEY: &str = "quorumlock:lineage";
 pub(crate) const LINKS_KEY: &str = "quorumlock:links";

@@ -3,6 +3,7 @@
 //! This layer knows nothing of quorums or other masters.
 
 pub(crate) mod commands;
+pub(crate) mod eviction;
 mod fault;
 mod group;
 mod keys;

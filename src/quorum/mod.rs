@@ -40,6 +40,8 @@ mod attempt;
 #[cfg(feature = "client")]
 mod catch_up;
 mod cleanup;
+#[cfg(feature = "client")]
+pub(crate) mod eviction;
 mod extend;
 mod fence;
 mod hold;
@@ -145,6 +147,8 @@ pub use self::{
 pub(crate) use admission::{ErasureEvidence, GroupEvidence, Judgement, Process, TtlEvidence};
 #[cfg(feature = "client")]
 pub(crate) use catch_up::CatchUp;
+#[cfg(feature = "client")]
+pub(crate) use eviction::Eviction;
 #[cfg(feature = "client")]
 pub(crate) use fence::jump::{
     clock_floor, floor_after_eviction, has_clock_gone_back, is_ahead_of_clock, precise_clock_floor,

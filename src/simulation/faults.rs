@@ -101,6 +101,7 @@ impl Faults {
             Kind::Reject(offset, code) => Kind::Reject(master(offset), code),
             Kind::Flush(offset) => Kind::Flush(master(offset)),
             Kind::Evict(offset) => Kind::Evict(master(offset)),
+            Kind::Fill(offset, victims) => Kind::Fill(self.master_of(master(offset)), victims),
             Kind::Jump(offset, by) => Kind::Jump(master(offset), by),
             Kind::Death(offset) => Kind::Death(client(offset)),
             Kind::Pause(offset, threads) => Kind::Pause(client(offset), threads),
@@ -161,8 +162,11 @@ impl Faults {
 
     /// The encoded error with which `server` now answers `command`, if any.
     pub(super) fn rejection(&self, server: usize, command: &[u8]) -> Option<Vec<u8>> {
-        let writes = matches!(command, b"SET" | b"EVAL" | b"DEL" | b"DELIFEQ" | b"PEXPIRE");
-        let reads = matches!(command, b"GET" | b"PTTL" | b"SCAN");
+        let writes = matches!(
+            command,
+            b"SET" | b"EVAL" | b"DEL" | b"DELIFEQ" | b"PEXPIRE" | b"HDEL"
+        );
+        let reads = matches!(command, b"GET" | b"HGET" | b"PTTL" | b"SCAN");
         self.all().iter().find_map(|fault| match fault.0 {
             Kind::Reject(other, code)
                 if other == server
@@ -201,7 +205,7 @@ pub(super) fn steps(bytes: &[u8]) -> Vec<Step> {
         Some(match script.as_deref().unwrap_or(word) {
             "HELLO" => Step::Connect,
             "Swap" => Step::Admit,
-            "NX" | "join" | "AcquireFenced" | "AcquireAllFenced" | "AcquireFloored"
+            "NX" | "join" | "Acquire" | "AcquireFenced" | "AcquireAllFenced" | "AcquireFloored"
             | "AcquireAllFloored" => Step::Acquire,
             "Raise" | "Spread" => Step::Raise,
             "extend" | "Extend" | "ExtendAll" => Step::Extend,

@@ -2,7 +2,9 @@
 
 use super::group::NODES;
 use super::history::{History, Outage, Request};
-use super::plan::{FOREVER, Fault, Kind, Millis, Plan, Procedure, Replicated, TIMEOUT, Threads};
+use super::plan::{
+    FOREVER, Fault, Kind, Millis, Plan, Procedure, ROLL_CALL, Replicated, TIMEOUT, Threads,
+};
 use super::time::now;
 use crate::config::Topology;
 use crate::lock::Restarts;
@@ -136,6 +138,14 @@ impl<'a> Health<'a> {
         {
             return false;
         }
+        // A new ledger has a roll call.
+        let mut ledgers = self.history.ledgers.iter();
+        if ledgers
+            .any(|((other, _), at)| *other == master && overlaps(*at, at + ROLL_CALL, TIMEOUT))
+        {
+            return false;
+        }
+
         let mut delay = 0;
         for Fault(kind, ..) in self
             .history

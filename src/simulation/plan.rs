@@ -46,6 +46,8 @@ pub(super) struct Plan {
     pub(super) floors: bool,
     /// Whether the independent masters' ACL allows `INFO`.
     pub(super) info: bool,
+    /// The `maxmemory-policy` of all servers, if they have a memory limit.
+    pub(super) eviction: Option<&'static str>,
     /// Whether `masters start` has declared them new. Otherwise the history begins with a roll call.
     pub(super) declared_new: bool,
     /// The TTL of every lock, and the deployment's first maximum TTL. Procedures, groups and jumps of
@@ -190,6 +192,8 @@ pub(super) enum Kind {
     Flush(usize),
     /// The independent master loses only its restart marker.
     Evict(usize),
+    /// The master is full for a moment, and evicts these keys.
+    Fill(usize, Victims),
     /// The master's clock runs faster by this many parts per million.
     Drift(usize, i64),
     /// The master's clock jumps by this many milliseconds.
@@ -229,6 +233,16 @@ pub(super) enum Kind {
     Resharding,
     /// For clients, the node's address leads to the primary of another Cluster or group.
     Outsider(usize),
+}
+
+/// What a full master evicts.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Victims {
+    /// Every key with an expiry.
+    Locks,
+    Ledger,
+    /// Both.
+    All,
 }
 
 /// How replicas return to a former primary without a full synchronization.
@@ -354,6 +368,7 @@ impl Plan {
     fn has_steady_clients(&self) -> bool {
         let persists = |client: &Client| !client.cancels && client.lifetime == FOREVER;
         self.procedure.is_none()
+            && self.eviction != Some("allkeys-lru")
             && self.triggers.is_empty()
             && self.restarts != Restarts::Strict
             && self.clients.iter().all(persists)

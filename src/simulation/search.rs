@@ -1,7 +1,7 @@
 //! The random search, and the tests of the simulation itself.
 #![expect(clippy::print_stdout, reason = "reports what was searched")]
 
-use super::checks::{Check, Violation, required_situations};
+use super::checks::{Check, EVICTED_LOCK, RELISTED, Violation, required_situations};
 use super::network::Segment;
 use super::plan::{Direction, Plan};
 use super::shrink::shrink;
@@ -38,13 +38,16 @@ fn seeds() -> Range<u64> {
 }
 
 /// Yields each seed with its violations and situations, as soon as its history has ended.
-fn run_on_all_cores(seeds: Range<u64>) -> mpsc::Receiver<(u64, Vec<Violation>, Vec<String>)> {
+fn run_on_all_cores(
+    draw: fn(u64) -> Plan,
+    seeds: Range<u64>,
+) -> mpsc::Receiver<(u64, Vec<Violation>, Vec<String>)> {
     let (seeds, (sender, results)) = (Arc::new(Mutex::new(seeds)), mpsc::channel());
     for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
         let (seeds, sender) = (Arc::clone(&seeds), sender.clone());
         thread::spawn(move || {
             while let Some(seed) = { lock(&seeds).next() } {
-                let result = match catch_unwind(|| world::run(&draw::plan(seed), false)) {
+                let result = match catch_unwind(|| world::run(&draw(seed), false)) {
                     Ok(report) => (
                         seed,
                         report.violations,
@@ -72,9 +75,25 @@ fn run_on_all_cores(seeds: Range<u64>) -> mpsc::Receiver<(u64, Vec<Violation>, V
     results
 }
 
-/// With `QUORUMLOCK_CHECK` set, the search ends at the first failure of that check, or of `any`.
 #[test]
 fn random_histories_pass_every_check() {
+    search(draw::plan, seeds(), required_situations(), HISTORIES);
+}
+
+/// It has the first third of the seeds.
+#[test]
+fn histories_on_evicting_masters_pass_every_check() {
+    let Range { start, end } = seeds();
+    let required = [EVICTED_LOCK, RELISTED].map(str::to_owned);
+    let seeds = start..start + (end - start).div_ceil(3);
+    search(draw::evicting_plan, seeds, required.into(), HISTORIES / 3);
+}
+
+/// Each of the `required` situations must arise if there are `enough` seeds.
+///
+/// With `QUORUMLOCK_CHECK` set, the search ends at the first failure of that check, or of `any`.
+fn search(draw: fn(u64) -> Plan, range: Range<u64>, required: Vec<String>, enough: usize) {
+    let seeds = || range.clone();
     let only = std::env::var("QUORUMLOCK_CHECK").ok();
     let is_selected = |violation: &&Violation| {
         let name = format!("{:?}", violation.check);
@@ -82,9 +101,8 @@ fn random_histories_pass_every_check() {
             .is_none_or(|only| only == "any" || *only == name)
     };
     let mut failures = BTreeMap::<Check, Vec<u64>>::new();
-    let mut situations =
-        BTreeMap::from_iter(required_situations().into_iter().map(|name| (name, 0)));
-    for (done, (seed, violations, arisen)) in (1..).zip(run_on_all_cores(seeds())) {
+    let mut situations = BTreeMap::from_iter(required.into_iter().map(|name| (name, 0)));
+    for (done, (seed, violations, arisen)) in (1..).zip(run_on_all_cores(draw, seeds())) {
         if let Some(Violation { check, at, detail }) = violations.iter().find(is_selected) {
             println!("seed {seed} at {at} ms: {check:?}: {detail}");
             failures.entry(*check).or_default().push(seed);
@@ -105,7 +123,7 @@ fn random_histories_pass_every_check() {
     );
     if std::env::var_os("QUORUMLOCK_NO_SHRINK").is_none() {
         for (check, seeds) in &failures {
-            let plan = shrink(draw::plan(seeds[0]), *check);
+            let plan = shrink(draw(seeds[0]), *check);
             println!(
                 "{check:?}, shrunk from seed {}:\n{}",
                 seeds[0],
@@ -116,7 +134,7 @@ fn random_histories_pass_every_check() {
     assert!(failures.is_empty(), "failing seeds: {failures:?}");
     situations.retain(|_, count| *count == 0);
     assert!(
-        situations.is_empty() || seeds().count() < HISTORIES,
+        situations.is_empty() || seeds().count() < enough,
         "these never arose: {:?}",
         situations.keys()
     );
@@ -150,12 +168,17 @@ fn a_seed_gives_the_same_trace_in_two_processes() {
     assert_eq!(first.len(), second.len());
 }
 
-/// With `QUORUMLOCK_TRACE` set, prints the plans and traffic of the seeds.
+/// With `QUORUMLOCK_TRACE` set, prints the plans and traffic of the seeds. The value `evicting`
+/// selects that search.
 #[test]
 fn print_traces() {
-    let seeds = std::env::var_os("QUORUMLOCK_TRACE").map_or(0..1, |_| seeds());
-    for seed in seeds {
-        let trace = trace(&draw::plan(seed));
+    let selected = std::env::var("QUORUMLOCK_TRACE").ok();
+    let draw = match selected.as_deref() {
+        Some("evicting") => draw::evicting_plan,
+        _ => draw::plan,
+    };
+    for seed in selected.map_or(0..1, |_| seeds()) {
+        let trace = trace(&draw(seed));
         // A plan may keep all clients from connecting, but the first one does not.
         assert!(seed > 0 || trace.contains("HELLO"));
         println!("{trace}");

@@ -7,6 +7,7 @@ use super::history::{History, Outage};
 use super::network::{KEEPALIVE_TIMEOUT, Network, Path, Segment};
 use super::plan::{
     Data, Direction, Fault, Kind, Millis, Plan, Procedure, Step, TIMEOUT, TTL, Threads, Trigger,
+    Victims,
 };
 use super::time::{now, sleep, sleep_until, span, together, unless};
 use super::without_info::{WithoutInfo, is_loaded};
@@ -14,7 +15,7 @@ use super::{operator, workload};
 use crate::config::Topology;
 use crate::lock::{Builder, Redlock, Restarts};
 use crate::master::{MasterAddress, Memory, SCRIPT_KEY, Snapshot};
-use crate::quorum::{MARKER_KEY, Marker, MarkerState};
+use crate::quorum::{MARKER_KEY, Marker, MarkerState, RESERVED_PREFIX};
 use crate::sys::lock;
 use crate::sys::simulated::{Simulated, Thread};
 use futures_channel::mpsc::UnboundedReceiver;
@@ -140,6 +141,9 @@ impl<'a> World<'a> {
         if !plan.floors {
             servers.iter().for_each(|server| server.forbid_floors());
         }
+        if let Some(policy) = plan.eviction {
+            servers.iter().for_each(|server| server.evict_by(policy));
+        }
         if plan.declared_new {
             for server in &servers[usize::from(plan.group.is_some())..plan.masters] {
                 declare_new(server);
@@ -207,6 +211,7 @@ impl<'a> World<'a> {
             sleep_until(self.plan.duration).await;
         };
         unless(length, Box::pin(background)).await;
+        checks::note_ledgers(self);
     }
 
     /// Starts a handle on the host of `client`.
@@ -363,6 +368,7 @@ impl<'a> World<'a> {
             }
             Kind::Flush(server) => self.erase(server, true),
             Kind::Evict(master) => self.erase(master, false),
+            Kind::Fill(master, victims) => self.fill(master, victims),
             Kind::ForceRelease => operator::force_release(self).await,
             Kind::Death(client) => self.hosts[client].death.notify_waiters(),
             Kind::Pause(client, threads) => self.hosts[client].pause(threads, until - from),
@@ -416,6 +422,34 @@ impl<'a> World<'a> {
         self.servers[server].call(&command).unwrap();
         if server != master {
             self.group().handle_flush(self);
+        }
+    }
+
+    /// Makes a running master evict keys. That loses no lock, since the ledger answers for them.
+    fn fill(&self, master: usize, victims: Victims) {
+        let server = self.server_index(master);
+        let outage = Outage {
+            master: server,
+            from: now(),
+            until: now(),
+            is_down: false,
+            is_quarantined: false,
+            loses_keys: false,
+        };
+        if !self.begin_outage(outage) {
+            return;
+        }
+
+        checks::note_ledgers(self);
+        let ledger = checks::ledger_key(self, server);
+        let evicted = self.servers[server].fill(|key, expires| match key == ledger {
+            true => victims != Victims::Locks,
+            false => expires && victims != Victims::Ledger,
+        });
+
+        let history = &mut *self.history.borrow_mut();
+        if !history.open.is_empty() && evicted.iter().any(|key| !key.starts_with(RESERVED_PREFIX)) {
+            history.count(checks::EVICTED_LOCK);
         }
     }
 

@@ -21,6 +21,7 @@ mod config;
 mod conformance;
 mod deadlines;
 mod ergonomics;
+mod eviction;
 mod examples;
 mod fencing;
 mod fixture;

@@ -14,6 +14,10 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("Holders", "(0..permits)", "(0..permits + 1)"),
     // A quarantined master votes.
     ("Holders", "end > now", "false"),
+    // A master that can evict keeps no ledger.
+    ("Backing", "eviction == Eviction::Never", "true"),
+    // A master votes although its ledger is new.
+    ("Holders", "votes_from < complete_at", "false"),
     // One replica confirms a write, however large the group is.
     ("Backing", "replicas.div_ceil(2)", "1"),
     // Nobody is woken when a lock expires.

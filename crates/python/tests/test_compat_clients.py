@@ -346,13 +346,44 @@ def test_errors_on_several_masters_have_redis_pys_texts(client, memory, key):
     assert list(texts(compat.Lock, memory, memory.steal)) == list(theirs)
 
 
-@pytest.mark.parametrize(("policy", "warnings"), [("volatile-ttl", 1), ("noeviction", 0)])
-def test_warns_once_that_a_watched_key_can_be_evicted(policy, warnings, caplog):
-    with servers.redis("--maxmemory-policy", policy) as server:
-        for timeout in (0, 30, None, None):
-            with compat.Redis.from_url(server.url) as client, client.lock("k", timeout=timeout):
-                assert (client.ttl("k") > 0) == (timeout != 0)
-            assert caplog.text.count("timeout=0") == (warnings if timeout is None else 0)
+@pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])
+@pytest.mark.parametrize("rights", ["+info", "-info"])
+def test_a_full_server_gives_a_lock_without_a_timeout_no_second_holder(policy, rights, caplog):
+    with servers.redis("--maxmemory", "8mb", "--maxmemory-policy", policy) as server:
+        admin = redis.Redis.from_url(server.url)
+        admin.execute_command("ACL SETUSER default", rights)
+        with compat.Redis.from_url(server.url) as client, client.lock("k"):
+            admin.set("page", "cached", ex=600)
+            admin.config_set("maxmemory", 1)
+            while admin.exists("page"):
+                pass
+            admin.config_set("maxmemory", "8mb")
+
+            assert not client.lock("k").acquire(blocking=False)
+            assert client.ttl("k") == -1
+        admin.close()
+    assert caplog.text.count("never expires") == 1
+
+
+@pytest.mark.parametrize(
+    ("limit", "policy"), [("0", "volatile-lru"), ("8mb", "noeviction"), ("8mb", "allkeys-lru")]
+)
+def test_keeps_the_watchdog_where_an_expiry_adds_no_risk(limit, policy, caplog):
+    with servers.redis("--maxmemory", limit, "--maxmemory-policy", policy) as server:
+        with compat.Redis.from_url(server.url) as client, client.lock("k"):
+            assert client.ttl("k") > 0
+            assert not client.exists("quorumlock:ledger")
+    assert "never expires" not in caplog.text
+
+
+@pytest.mark.parametrize("timeout", [None, 30])
+def test_a_bare_delete_frees_the_lock_on_a_server_that_evicts(timeout):
+    with servers.redis("--maxmemory", "8mb", "--maxmemory-policy", "volatile-lru") as server:
+        with compat.Redis.from_url(server.url) as client:
+            assert client.lock("k", timeout=timeout).acquire()
+            client.delete("k")
+            with client.lock("k", timeout=timeout, blocking_timeout=5):
+                assert not client.exists("quorumlock:ledger")
 
 
 def test_late_copy_of_an_acquisition_changes_nothing(client, key):

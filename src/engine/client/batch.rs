@@ -16,10 +16,12 @@ use super::Link;
 use super::operations::Id;
 use crate::engine::shared::Claim;
 use crate::master::commands::counters::acquire_floored;
-use crate::master::commands::holder;
+use crate::master::commands::ledger::{self, Action};
 use crate::master::commands::parse::{self, Acquired, into_result};
+use crate::master::commands::{entry, holder};
 use crate::master::{
-    AdmissionCheck, Confirmation, DeleteCommand, EvictionWatch, Fault, NotifyMode, Survey, merge,
+    AdmissionCheck, Confirmation, DeleteCommand, EvictionWatch, Fault, Key, NotifyMode, Survey,
+    merge,
 };
 use crate::quorum::{Deletion, Extension, Moment, Raised, RivalVerdict};
 use futures_channel::mpsc::UnboundedSender;
@@ -61,6 +63,13 @@ pub(crate) enum Command {
         /// Its key in the cleanup queue.
         id: u64,
     },
+    /// Enters a held lock in a new ledger. It is also sent after the lock is lost.
+    Relist {
+        claim: Arc<Claim>,
+        ttl_ms: u64,
+    },
+    /// Answered by an array with the value and the TTL of each key, also of one that was evicted.
+    Read(Vec<Key>),
     /// Makes the claim's holder records match its keys. It is also sent after the claim has ended.
     Record(Arc<Claim>),
     /// Raises fencing counters in the second round of an attempt.
@@ -150,8 +159,10 @@ impl Request {
             | Command::Recreate { claim, .. }
             | Command::Extend { claim, .. }
             | Command::Delete { claim, .. }
+            | Command::Relist { claim, .. }
             | Command::Record(claim) => Some(claim),
             Command::Raise(_)
+            | Command::Read(_)
             | Command::Spread(_)
             | Command::One(_)
             | Command::Many(_)
@@ -170,8 +181,11 @@ impl Request {
 
     /// Whether its attempt or hold has ended, so that it must not be written.
     pub(super) fn is_obsolete(&self) -> bool {
-        !matches!(self.command, Command::Record(_))
-            && self.claim().is_some_and(|claim| claim.is_ended())
+        match &self.command {
+            Command::Record(_) => false,
+            Command::Relist { claim, .. } => !claim.deleting.get().is_empty(),
+            _ => self.claim().is_some_and(|claim| claim.is_ended()),
+        }
     }
 
     /// Its part of a batch. Deletes come first, and records last, in any order among themselves, so
@@ -214,12 +228,15 @@ impl Request {
             Command::Delete { .. } => Reply::Deleted(parse::delete(&result)),
             Command::Raise(_) => Reply::Raised(parse::raised(&result)),
             Command::Spread(_) => Reply::Spread(parse::raised(&result)),
-            Command::Record(_) | Command::One(_) | Command::Many(_) | Command::Checked(..) => {
-                Reply::Number(result.map(|value| match value {
-                    Value::Int(number) => Some(number),
-                    _ => None,
-                }))
-            }
+            Command::Record(_)
+            | Command::Relist { .. }
+            | Command::Read(_)
+            | Command::One(_)
+            | Command::Many(_)
+            | Command::Checked(..) => Reply::Number(result.map(|value| match value {
+                Value::Int(number) => Some(number),
+                _ => None,
+            })),
         }
     }
 
@@ -265,10 +282,13 @@ impl Request {
             | Command::Extend { .. }
             | Command::Raise(_)
             | Command::Spread(_) => true,
-            Command::One(_) | Command::Many(_) | Command::Checked(..) => {
+            Command::One(_) | Command::Many(_) | Command::Read(_) | Command::Checked(..) => {
                 matches!(self.reply_to, ReplyTo::Task(_))
             }
-            Command::Recreate { .. } | Command::Delete { .. } | Command::Record(_) => false,
+            Command::Recreate { .. }
+            | Command::Relist { .. }
+            | Command::Delete { .. }
+            | Command::Record(_) => false,
         }
     }
 
@@ -322,10 +342,35 @@ impl Request {
         !self.alone && self.claim().is_some_and(|claim| claim.keys.len() == 1)
     }
 
-    fn encode(&self, server: DeleteCommand, out: &mut Vec<Cmd>) {
+    fn encode(&self, server: DeleteCommand, ledger: Option<&[u8]>, out: &mut Vec<Cmd>) {
+        // It has already run, and joins this batch only for the checks.
+        if self.held.is_some() {
+            return;
+        }
+
+        let Some(((claim, action), ledger)) = self.ledger_action().zip(ledger) else {
+            return self.encode_call(server, ledger, out);
+        };
+        self.encode_call(DeleteCommand::Script, None, out);
+        if let Some(call) = out.last_mut() {
+            *call = ledger::record(call, &claim.keys, action, ledger);
+        }
+    }
+
+    /// What it does to the entries of its lock, on a master with a ledger.
+    fn ledger_action(&self) -> Option<(&Claim, Action)> {
+        let claim = self.claim().filter(|claim| claim.primitive.is_lock())?;
+        let action = match self.command {
+            Command::Acquire { .. } | Command::Recreate { .. } => Action::Take,
+            Command::Extend { .. } | Command::Relist { .. } => Action::Keep,
+            Command::Delete { .. } => Action::Drop,
+            _ => return None,
+        };
+        Some((claim, action))
+    }
+
+    fn encode_call(&self, server: DeleteCommand, ledger: Option<&[u8]>, out: &mut Vec<Cmd>) {
         let cmd = match &self.command {
-            // It has already run, and joins this batch only for the checks.
-            _ if self.held.is_some() => return,
             Command::Acquire { claim, ttl_ms, .. } => match self.is_floored() {
                 true => acquire_floored(&claim.keys, &claim.token, *ttl_ms),
                 false => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
@@ -341,6 +386,8 @@ impl Request {
                     .primitive
                     .release(&claim.keys, &claim.token, *notify, server, out);
             }
+            Command::Relist { claim, ttl_ms } => ledger::relist(&claim.keys, &claim.token, *ttl_ms),
+            Command::Read(keys) => return entry::read_locks(keys, ledger, out),
             Command::Record(claim) => {
                 let record = claim.record.get().map(|record| &**record);
                 holder::sync(&claim.keys, &claim.token, record)
@@ -360,6 +407,9 @@ impl Request {
         }
         if let Command::Many(_) | Command::Checked(..) = self.command {
             return Ok(Value::Array(values.collect()));
+        }
+        if let Command::Read(keys) = &self.command {
+            return Ok(Value::Array(entry::with_evicted(keys.len(), values)));
         }
         let result = into_result(values.next());
         // A native delete and its PUBLISH are combined into the release script's result: one plus
@@ -392,6 +442,7 @@ enum Segment {
 impl Encoded {
     pub(super) fn new(requests: &[Request], link: &Link, now: Moment) -> Self {
         let server = link.delete_command;
+        let ledger = link.ledger.key().map(|key| &**key);
         let mut pipeline = Pipeline::with_capacity(requests.len());
         let mut layout = Vec::with_capacity(requests.len());
         let mut commands = Vec::new();
@@ -404,7 +455,7 @@ impl Encoded {
                 run[0].may_merge() && run[0].claim().is_some_and(|claim| !claim.kind.owns_keys());
             if run.len() < MIN_MERGED && !has_readers {
                 for request in run {
-                    request.encode(server, &mut commands);
+                    request.encode(server, ledger, &mut commands);
                     layout.push(Segment::Single(commands.len()));
                     for cmd in commands.drain(..) {
                         pipeline.add_command(cmd);
@@ -415,7 +466,7 @@ impl Encoded {
 
             // With a script for deletes, each of these requests is one command.
             let encode = |request: &Request| {
-                request.encode(DeleteCommand::Script, &mut commands);
+                request.encode(DeleteCommand::Script, ledger, &mut commands);
                 commands.pop().unwrap_or_default()
             };
             for (cmd, calls) in merge(run.iter().map(encode), link.may_be_proxy) {

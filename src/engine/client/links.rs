@@ -67,12 +67,16 @@ impl Links {
 
     /// The masters that are connected and admitted.
     pub(crate) fn voters(&self, now: Moment) -> Members {
-        self.matching(|link| link.is_up() && self.voters[link.index].is_admitted(now))
+        self.matching(|link| link.is_up() && self.is_admitted(link, now))
     }
 
     /// The [voters](Self::voters) that are not stalled.
     pub(crate) fn usable(&self, now: Moment) -> Members {
-        self.matching(|link| link.is_responsive() && self.voters[link.index].is_admitted(now))
+        self.matching(|link| link.is_responsive() && self.is_admitted(link, now))
+    }
+
+    fn is_admitted(&self, link: &Link, now: Moment) -> bool {
+        self.voters[link.index].is_admitted(now) && link.ledger.refusal().is_none()
     }
 
     /// Whether no master is still on its first try to connect or to be admitted.
@@ -102,6 +106,10 @@ impl Links {
     /// Returns why `master` cannot vote now, if so.
     pub(crate) fn check_voter(&self, master: usize, now: Moment) -> Result<(), Fault> {
         self[master].check(Replay::Never)?;
+        if let Some(refusal) = self[master].ledger.refusal() {
+            return Err(refusal.clone());
+        }
+
         // The marker of a group cannot be read while its replicas are silent.
         let cause = |fault: Fault| match fault.kind() {
             FaultKind::Redirected => fault,

@@ -17,6 +17,8 @@ pub(crate) struct Voter {
     /// The only master is a replicated group, which clients never take for a new one.
     pub(crate) is_sole_group: bool,
     pub(crate) is_in_roll_call: bool,
+    /// It waits only for the roll call of a new ledger.
+    pub(crate) awaits_ledger: bool,
     /// A grant counts only if this check succeeds after it.
     pub(crate) grant_check: Option<Arc<AdmissionCheck>>,
 }
@@ -29,6 +31,7 @@ impl Voter {
         max_ttl: Duration::ZERO,
         is_sole_group: false,
         is_in_roll_call: false,
+        awaits_ledger: false,
         grant_check: None,
     };
 
@@ -60,6 +63,13 @@ impl Voter {
             Verdict::Undecided { until: Some(end) } if end <= now => {
                 return Err(Fault::new(FaultKind::NotAdmitted));
             }
+            Verdict::Undecided { until: Some(end) } if self.awaits_ledger => (
+                FaultKind::NotAdmitted,
+                format!(
+                    "its ledger is new, and waits another {:.1?} for holders of evicted locks",
+                    now.until(end)
+                ),
+            ),
             Verdict::Undecided { until: Some(end) } if self.is_in_roll_call => (
                 FaultKind::NotAdmitted,
                 format!(

@@ -89,6 +89,9 @@ pub struct Diagnosis {
     pub repaired_in_part: bool,
     /// Whether its fencing storage is bounded; `None` if this user cannot access the floors.
     pub bounded: Option<bool>,
+    /// Whether it may evict keys, and this user keeps a ledger of the locks there, so that an
+    /// evicted one gets no second holder.
+    pub keeps_ledger: bool,
     /// For a group with several replicas, whether this user can list and record its replication
     /// links. If not, clients can only count its full synchronizations.
     pub records_links: Option<bool>,
@@ -108,6 +111,7 @@ impl Default for Diagnosis {
             needs_repair: false,
             repaired_in_part: false,
             bounded: None,
+            keeps_ledger: false,
             records_links: None,
             periods_from: None,
         }

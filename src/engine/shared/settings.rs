@@ -20,6 +20,8 @@ pub(crate) struct Settings {
     pub(crate) watchful: bool,
     /// Whether tokens may jump to the clock after a loss.
     pub(crate) fence_jump: bool,
+    /// Whether locks are entered in the ledger of a master that can evict.
+    pub(crate) keeps_ledger: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) wake_ups: bool,
     /// Whether waiters queue on a master.

@@ -5,7 +5,7 @@ use super::inspect::gather;
 use crate::answer::{Answer, MasterAnswer};
 use crate::engine::client::{Command, Replay};
 use crate::master::commands::{entry, parse};
-use crate::master::{Fault, Key, Keys, ask, channel, spread};
+use crate::master::{Fault, Key, Keys, LEDGER_KEY, ask, channel, spread};
 use crate::quorum::{Fence, Members, Moment};
 use crate::sys::random;
 use std::sync::Arc;
@@ -36,7 +36,11 @@ pub(super) async fn force_release(
     masters: Members,
 ) -> Vec<MasterAnswer> {
     let core = &engine.core;
-    let remove = |_| Command::Many(entry::remove(key).into());
+    let remove = |master: usize| {
+        let is_kept = engine.links()[master].ledger.key().is_some();
+        let ledger = engine.group(master).key(LEDGER_KEY);
+        Command::Many(entry::remove(key, &ledger, is_kept))
+    };
     let results = gather(engine, masters, Replay::IfNotRun, core.timeout(), remove).await;
 
     let mut answers = Vec::new();

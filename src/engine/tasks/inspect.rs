@@ -3,15 +3,15 @@
 use super::TaskContext;
 use crate::engine::client::{Command, Replay};
 use crate::engine::shared::until;
-use crate::master::commands::{entry, parse};
+use crate::master::commands::{entry, ledger, parse};
 use crate::master::{Entry, Fault, FaultKind, Key, KeyState, Keys, Script};
 use crate::quorum::{MAX_TIMEOUT, Members, Moment};
 use crate::sys::clock;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use redis::{Cmd, Value};
+use redis::Value;
+use std::collections::BTreeSet;
 use std::time::Duration;
-use std::vec;
 
 /// Sends one request to each of `masters`. Results are indexed by master; silence is a timeout.
 pub(super) async fn gather(
@@ -46,18 +46,6 @@ pub(super) fn explain_timeout(engine: &TaskContext, master: usize, fault: Fault)
     unconfirmed.filter(|_| is_timeout).unwrap_or(fault)
 }
 
-/// Sends the same `commands` to each of `masters`, and waits for the usual timeout.
-pub(super) async fn broadcast(
-    engine: &TaskContext,
-    masters: Members,
-    replay: Replay,
-    commands: &[Cmd],
-) -> impl Iterator<Item = Result<vec::IntoIter<Value>, Fault>> + use<> {
-    let command = |_| Command::Many(commands.to_vec());
-    let results = gather(engine, masters, replay, engine.core.timeout(), command).await;
-    results.into_iter().map(|result| result.map(parse::values))
-}
-
 /// Reads each `(master, key)` of `targets`, with one request per master. Returns by `deadline`.
 pub(super) async fn read(
     engine: &TaskContext,
@@ -68,7 +56,7 @@ pub(super) async fn read(
     engine.capacity(deadline).await;
     let command = |master| {
         let keys = targets.iter().filter(|(index, _)| *index == master);
-        Command::Many(keys.flat_map(|(_, key)| entry::read(key)).collect())
+        Command::Read(keys.map(|(_, key)| key.clone()).collect())
     };
     let masters = targets.iter().map(|(master, _)| *master).collect();
     let timeout = timeout.min(clock::now().until(deadline));
@@ -109,15 +97,40 @@ pub(super) async fn read_promptly(
     answers
 }
 
-/// Returns, per master, the indexes of the `keys` that exist. Only `masters` are asked.
+/// Returns, per master, the indexes of the `keys` that exist or were evicted. Only `masters` are asked.
 pub(super) async fn find_existing(
     engine: &TaskContext,
     keys: &[Key],
     masters: Members,
 ) -> Vec<Result<Vec<usize>, Fault>> {
-    let script = [Script::Existing.eval(keys.iter())];
-    let results = broadcast(engine, masters, Replay::Always, &script).await;
-    Vec::from_iter(results.map(|values| entry::parse_existing(values?.next())))
+    let command = |master: usize| {
+        let mut commands = vec![Script::Existing.eval(keys.iter())];
+        if let Some(ledger) = engine.links()[master].ledger.key() {
+            commands.extend(ledger::read_entries(keys, ledger));
+        }
+        Command::Many(commands)
+    };
+    let results = gather(
+        engine,
+        masters,
+        Replay::Always,
+        engine.core.timeout(),
+        command,
+    )
+    .await;
+
+    let existing = |result: Result<Value, Fault>| {
+        let mut values = parse::values(result?);
+        let mut indexes = BTreeSet::from_iter(entry::parse_existing(values.next())?);
+        let listed = ledger::parse_entries(values).map(|listed| matches!(listed, Ok(Some(_))));
+        indexes.extend(
+            listed
+                .enumerate()
+                .filter_map(|(index, is_listed)| is_listed.then_some(index)),
+        );
+        Ok(Vec::from_iter(indexes))
+    };
+    results.into_iter().map(existing).collect()
 }
 
 /// Reads all `keys` on the first quorum of masters to answer, or on fewer if `timeout` passes.
@@ -128,7 +141,7 @@ pub(super) async fn read_on_quorum(
 ) -> Vec<Vec<KeyState>> {
     let all = engine.core.all_masters();
     let deadline = clock::now().plus(timeout);
-    let command = |_| Command::Many(keys.iter().flat_map(|key| entry::read(key)).collect());
+    let command = |_| Command::Read(keys.as_slice().to_vec());
     let mut replies = engine.send(all, Replay::Always, timeout.max(MAX_TIMEOUT), command);
     let mut found = vec![Vec::new(); keys.len()];
     let mut answered = 0;

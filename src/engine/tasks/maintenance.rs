@@ -106,9 +106,16 @@ impl Maintenance {
             None => self.engine.links()[master].lists_links,
         };
 
+        let ledger = self.engine.links()[master].ledger.clone();
+        let refusal = ledger.refusal().cloned();
+
         Diagnosis {
-            membership: Membership::of(voter.verdict, now),
-            fault: voter.check(now).err().or(voter.fault),
+            membership: match refusal {
+                Some(_) => Membership::Unknown,
+                None => Membership::of(voter.verdict, now),
+            },
+            fault: refusal.or(voter.check(now).err()).or(voter.fault),
+            keeps_ledger: ledger.key().is_some(),
             max_ttl: stored.map(|marker| marker.max_ttl),
             was_admitted: stored.is_some_and(|marker| marker.state == MarkerState::Member),
             replicated: snapshot.is_some_and(|snapshot| snapshot.report.replicated),

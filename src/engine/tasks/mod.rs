@@ -9,6 +9,7 @@ mod fence_storage;
 mod force;
 mod holder;
 mod inspect;
+mod ledger;
 mod maintenance;
 mod period;
 #[cfg(feature = "testing")]

@@ -9,8 +9,8 @@
 //! A replaced socket usually stays silent, so neither `close` nor dropping the handle waits for it.
 //! The thread does, for a few seconds after the last handle.
 
-use super::TaskContext;
 use super::admission::AdmissionDriver;
+use super::{TaskContext, ledger};
 use crate::config::group::Node;
 use crate::engine::client::{Command, Encoded, Replay, Status};
 use crate::engine::shared::until;
@@ -72,6 +72,7 @@ impl Supervisor {
         let mut failures = 0_u32;
         let mut flaps = 0_u32;
         let mut replacement = None;
+        let mut is_first = true;
         // Before this moment, an error that suggests the wrong server does not replace the socket.
         let mut retire_from = Moment::ZERO;
 
@@ -100,6 +101,9 @@ impl Supervisor {
             // The new socket may lead to a restarted server, so its vote is suspended before it
             // takes any request.
             self.admission.recheck(master);
+            let ledger = &socket.connected.ledger;
+            self.admission
+                .handle_ledger(master, ledger, std::mem::take(&mut is_first));
             engine.handle_connected(master, opened);
 
             let (fault, next) = self.serve(&socket, &mut retire_from).await;
@@ -157,7 +161,11 @@ impl Supervisor {
         let group = self.engine.group(self.master);
         let endpoint = &self.engine.endpoints[self.master];
         let on_end = move || notify.notify_one();
-        let (connected, primary) = group.connect(endpoint, timeout, on_end).await?;
+        let (mut connected, primary) = group.connect(endpoint, timeout, on_end).await?;
+
+        let negotiated = ledger::negotiate(&self.engine, self.master, &connected);
+        let negotiated = until(self.engine.connect_deadline(), negotiated).await;
+        connected.ledger = negotiated.ok_or_else(|| Fault::new(FaultKind::Timeout))??;
         Ok(Socket {
             connected,
             closed,
@@ -216,6 +224,7 @@ impl Supervisor {
             Box::pin(group.failed_over(endpoint, socket.primary.as_ref(), timeout));
         let mut moved = Box::pin(group.follow_cluster(socket.connected.connection.clone()));
         let mut succeeded = Box::pin(self.find_successor(socket));
+        let mut reconfigured = Box::pin(self.follow_eviction(socket));
         let mut replacement = None;
 
         loop {
@@ -237,6 +246,10 @@ impl Supervisor {
                 next = &mut succeeded => {
                     let detail = "its name now leads to another server";
                     return (Fault::with_detail(FaultKind::Redirected, detail), Some(next));
+                }
+                next = &mut reconfigured => {
+                    let detail = "its eviction policy or its ACL has changed";
+                    return (Fault::with_detail(FaultKind::ConnectionLost, detail), Some(next));
                 }
                 Some(next) = OptionFuture::from(replacement.as_mut()), if engine.links()[master].is_up() => {
                     return (Fault::new(FaultKind::Unresponsive), Some(next));
@@ -293,6 +306,16 @@ impl Supervisor {
                 && next.connected.objection.is_none()
                 && next.connected.identity.run_id != own.run_id
             {
+                return next;
+            }
+        }
+    }
+
+    /// Returns a new socket, once this one may be wrong about the ledger.
+    async fn follow_eviction(&self, socket: &Socket) -> Socket {
+        loop {
+            ledger::until_outdated(&self.engine, self.master, &socket.connected).await;
+            if let Ok(next) = self.open().await {
                 return next;
             }
         }

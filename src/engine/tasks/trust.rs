@@ -69,6 +69,9 @@ pub(super) async fn known(
 ) -> Option<Trust> {
     let engine = &admission.engine;
     let is_read_only = engine.core.settings.admission.policy == RestartPolicy::ReadOnly;
+    if is_read_only && engine.links()[master].ledger.evictable_key().is_some() {
+        return None;
+    }
     let vote = || engine.links().check_voter(master, since);
 
     // A failed check has the marker read again, which may begin a roll call. Its outcome then decides.
@@ -121,6 +124,9 @@ async fn survey(admission: &AdmissionDriver, masters: Members, since: Moment) ->
                 Err(Trust::failed(Fault::new(FaultKind::BadMarker)))
             }
             Ok(snapshot) => {
+                let listed = admission.check_ledger(master, snapshot.erasures() > 0, since);
+                listed.await.map_err(Trust::failed)?;
+
                 let mut seen = snapshot.observation();
                 // The server does not say when it was flushed, so assume that it was just now.
                 let is_unmarked = seen.marker.is_none_or(|it| it.state == MarkerState::Fresh);

@@ -1,7 +1,8 @@
 //! Commands that read or delete a key regardless of its holder, and their replies.
 
+use super::ledger;
 use super::parse::into_result;
-use crate::master::{Fault, FaultKind, Holder, Script, ask, holder_record_of};
+use crate::master::{Fault, FaultKind, Holder, Key, Script, ask, holder_record_of};
 use crate::quorum::wait::waiter::Found;
 use crate::quorum::{Readers, holder_of};
 use redis::{Cmd, Value};
@@ -73,6 +74,36 @@ pub(crate) fn read(key: &[u8]) -> [Cmd; 2] {
     [ask(&[b"GET", key]), ask(&[b"PTTL", key])]
 }
 
+/// As [`read`] for each of `keys`, and then reads their entries in the `ledger`.
+pub(crate) fn read_locks(keys: &[Key], ledger: Option<&[u8]>, out: &mut Vec<Cmd>) {
+    out.extend(keys.iter().flat_map(|key| read(key)));
+    out.extend(
+        ledger
+            .into_iter()
+            .flat_map(|ledger| ledger::read_entries(keys, ledger)),
+    );
+}
+
+/// Reduces the replies to [`read_locks`] to those of [`read`], as if no key had been evicted.
+pub(crate) fn with_evicted(count: usize, mut replies: impl Iterator<Item = Value>) -> Vec<Value> {
+    let mut values = Vec::from_iter(replies.by_ref().take(2 * count));
+    for (pair, listed) in values
+        .chunks_exact_mut(2)
+        .zip(ledger::parse_entries(replies))
+    {
+        match listed {
+            _ if pair[0] != Value::Nil && pair[1] != Value::Int(-2) => {}
+            Ok(None) => {}
+            Ok(Some((value, left))) => {
+                pair[0] = Value::BulkString(value);
+                pair[1] = Value::Int(i64::try_from(left.as_millis()).unwrap_or(i64::MAX));
+            }
+            Err(error) => pair[0] = error,
+        }
+    }
+    values
+}
+
 /// Consumes the replies to [`read`].
 pub(crate) fn parse(replies: &mut impl Iterator<Item = Value>) -> Entry {
     let value = replies.next();
@@ -111,13 +142,21 @@ pub(crate) fn find_own(key: &[u8]) -> Cmd {
     Script::Force.eval([key].iter())
 }
 
-/// Deletes one of our locks and its holder record, which an ACL may forbid. The script judges the
-/// value again, since it may have changed.
-pub(crate) fn remove(key: &[u8]) -> [Cmd; 3] {
+/// Deletes one of our locks, and then its holder record and its entries in `ledger`. An ACL may forbid
+/// those two. The script judges the value again, since it may have changed.
+///
+/// Other users may keep a ledger even if this one does not, but only one that `is_kept` is read.
+pub(crate) fn remove(key: &Key, ledger: &[u8], is_kept: bool) -> Vec<Cmd> {
     let record = holder_record_of(key);
     let mut delete = find_own(key);
     delete.arg("delete");
-    [ask(&[b"GET", &record]), delete, ask(&[b"DEL", &record])]
+
+    let mut commands = vec![ask(&[b"GET", &record]), delete];
+    if is_kept {
+        commands.extend(ledger::read_entries(std::slice::from_ref(key), ledger));
+    }
+    commands.extend([ask(&[b"DEL", &record]), ledger::unlist(key, ledger)]);
+    commands
 }
 
 /// One of our locks, as a forced release found it.
@@ -153,10 +192,21 @@ pub(crate) fn parse_own(reply: Option<Value>) -> Result<Option<Removed>, Fault> 
 
 /// Parses the replies to [`remove`]: the lock that was deleted, if there was one.
 pub(crate) fn parse_removal(
-    mut replies: impl Iterator<Item = Value>,
+    mut replies: impl DoubleEndedIterator<Item = Value>,
 ) -> Result<Option<Removed>, Fault> {
     let record = replies.next();
-    let mut removed = parse_own(replies.next())?;
+    let deleted = parse_own(replies.next())?;
+    let was_unlisted = replies.next_back() == Some(Value::Int(1));
+    let _record_deleted = replies.next_back();
+
+    // Its key may have been evicted.
+    let listed = ledger::parse_entries(replies).next().and_then(Result::ok);
+    let evicted = listed.flatten().filter(|_| was_unlisted);
+    let mut removed = deleted.or(evicted.map(|(value, ttl_left)| Removed {
+        value,
+        ttl_left,
+        holder: None,
+    }));
     if let (Some(lock), Some(Value::BulkString(record))) = (&mut removed, record) {
         lock.holder = Holder::parse(&record, &lock.value);
     }

@@ -12,6 +12,7 @@
 //! 2. A call runs on the server where it would have run alone. A sharding proxy sends a whole
 //!    script to the shard of its first key, so there the calls of a batch must share that key.
 
+use super::ledger;
 use crate::master::Script;
 use redis::{Arg, Cmd, RedisWrite};
 
@@ -21,7 +22,7 @@ const FINISH: &str = "\nfinish()\n";
 /// nobody else meanwhile. Fewer lists per batch would noticeably slow uncontended read locks.
 const MAX_READER_LISTS: usize = 64;
 
-fn words(cmd: &Cmd) -> impl Iterator<Item = &[u8]> {
+pub(super) fn words(cmd: &Cmd) -> impl Iterator<Item = &[u8]> {
     cmd.args_iter().filter_map(|arg| match arg {
         Arg::Simple(word) => Some(word),
         _ => None,
@@ -49,7 +50,9 @@ pub(crate) fn merge(
         // A reader's first key is its list, so each change of that key counts as another list.
         let mut batch = Batch::new(&last);
         let mut lists = 1;
-        let has_readers = words(&last).nth(1) == Some(Script::Readers.text().as_bytes());
+        let has_readers = [Script::Readers.text(), ledger::wrap(Script::Readers)]
+            .iter()
+            .any(|text| words(&last).nth(1) == Some(text.as_bytes()));
         while lists < MAX_READER_LISTS
             && let Some(next) = commands.next_if(|next| can_merge(&last, next))
         {
@@ -117,9 +120,14 @@ impl Batch {
     }
 }
 
+/// The part of `script` that runs once per batch, and the part that runs for each call.
+pub(super) fn split(script: &str) -> (&str, &str) {
+    script.split_once("\n\n").unwrap_or(("", script))
+}
+
 /// The text of a batch of `script`.
 pub(crate) fn wrap(script: &str) -> String {
-    let (setup, body) = script.split_once("\n\n").unwrap_or(("", script));
+    let (setup, body) = split(script);
     let finish = if body.contains(FINISH) { FINISH } else { "" };
     let wrapper = WRAPPER.replace("FINISH", finish).replace("SETUP", setup);
     wrapper.replace("BODY", &body.replace(FINISH, "\n"))

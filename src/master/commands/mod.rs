@@ -4,6 +4,7 @@ mod compact;
 pub(crate) mod counters;
 pub(crate) mod entry;
 pub(crate) mod holder;
+pub(crate) mod ledger;
 pub(super) mod merge;
 pub(crate) mod parse;
 pub(crate) mod period;

@@ -4,6 +4,7 @@
 //!
 //! Invariants, with their rules in `docs/verification.md`:
 //! 1. A plain acquisition of one key is exactly `SET key token NX PX ttl` (R6).
+//!    On a master that can evict, `ledger.rs` wraps that and each other command.
 //! 2. Every delete compares the token, and is self-contained: never a script's hash (R9, R21).
 //! 3. An extension never shortens an expiry and never creates a key (R16).
 //! 4. An operation on several keys is one script: all of them or none (R20).
@@ -46,6 +47,11 @@ pub(crate) trait Primitive: Sync {
     /// Whether [`acquire`](Self::acquire) returns fencing counters.
     fn is_fenced(&self) -> bool {
         false
+    }
+
+    /// Whether its keys are a lock, which a master that can evict enters in its ledger.
+    fn is_lock(&self) -> bool {
+        true
     }
 
     /// Extends the keys if they are ours. [`parse::extend`] reads the reply.

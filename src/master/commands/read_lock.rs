@@ -44,6 +44,10 @@ impl Primitive for Listed {
         })
     }
 
+    fn is_lock(&self) -> bool {
+        matches!(self, Self::Reader)
+    }
+
     fn extend(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
         call(&[self.key(keys)], token, ttl_ms, "extend")
     }

@@ -3,11 +3,13 @@
 //! Scripts are sent as text with every call, so that none depends on the server's script cache.
 //! Short ones are sent as written, and documented only here. Those marked `compact` have comments,
 //! which `compact.rs` removes at compile time. Each script declares every key it touches.
-//! `counters.rs` explains the counters, floors and notes of fencing, and `merge.rs` how calls of one
-//! script share a command.
+//! `counters.rs` explains the counters, floors and notes of fencing, `merge.rs` how calls of one
+//! script share a command, and `ledger.rs` how a lock's script is wrapped on a master that can evict.
 
 use super::compact::Compact;
 use redis::Cmd;
+#[cfg(feature = "testing")]
+use std::sync::LazyLock;
 
 /// The text that is sent for a file in `lua/`.
 macro_rules! text_of {
@@ -30,25 +32,21 @@ macro_rules! scripts {
         }
 
         impl Script {
+            /// In the order of their discriminants.
+            pub(super) const ALL: &[Self] = &[$(Self::$name),*];
+
             pub(crate) fn text(self) -> &'static str {
                 match self {
                     $(Self::$name => text_of!($file $($form)?),)*
                 }
-            }
-
-            /// Identifies a script by its text, for the in-memory master, and says if it is a batch.
-            #[cfg(feature = "testing")]
-            pub(crate) fn of(text: &[u8]) -> Option<(Self, bool)> {
-                let all = [$(Self::$name),*].into_iter();
-                let single = all.clone().find(|script| script.text().as_bytes() == text);
-                let is_batch = |script: &Self| super::merge::wrap(script.text()).as_bytes() == text;
-                Some((single.or_else(|| all.clone().find(is_batch))?, single.is_none()))
             }
         }
     };
 }
 
 scripts! {
+    /// KEYS: lock. ARGV: token, TTL. The plain `SET`, for `ledger.rs` to wrap.
+    Acquire = "acquire",
     /// KEYS: locks. ARGV: token, TTL. Returns 0, or the one-based index of a conflicting key.
     /// Redis does not roll scripts back, so it deletes what it has set when a SET fails.
     AcquireAll = "acquire_all",
@@ -128,9 +126,45 @@ scripts! {
     /// KEYS: lock. Returns 0 after a write that changes nothing, whether or not the key exists. A
     /// replica refuses it. It names the lock because an ACL may allow no other key.
     Preflight = "preflight",
+    /// Returns 1, so that it counts as a successful extension when `ledger.rs` wraps it.
+    Relist = "relist",
+    /// KEYS: ledger. Returns its ID, its age in milliseconds, and 1 if another call is worth making.
+    Tend = "tend" compact,
+}
+
+/// How a script was sent.
+#[cfg(feature = "testing")]
+#[derive(Clone, Copy)]
+pub(crate) struct Form {
+    pub(crate) is_batch: bool,
+    pub(crate) keeps_ledger: bool,
 }
 
 impl Script {
+    /// Identifies a script by its text, for the in-memory master.
+    #[cfg(feature = "testing")]
+    pub(crate) fn of(text: &[u8]) -> Option<(Self, Form)> {
+        static TEXTS: LazyLock<Vec<(String, Script, Form)>> = LazyLock::new(|| {
+            let mut texts = Vec::new();
+            for script in Script::ALL.iter().copied() {
+                for (text, keeps_ledger) in
+                    [(script.text(), false), (super::ledger::wrap(script), true)]
+                {
+                    let form = |is_batch| Form {
+                        is_batch,
+                        keeps_ledger,
+                    };
+                    texts.push((text.to_owned(), script, form(false)));
+                    texts.push((super::merge::wrap(text), script, form(true)));
+                }
+            }
+            texts
+        });
+
+        let (_, script, form) = TEXTS.iter().find(|(known, ..)| known.as_bytes() == text)?;
+        Some((*script, *form))
+    }
+
     /// Starts an EVAL of this script. The caller appends the arguments.
     pub(crate) fn eval<K: AsRef<[u8]>>(self, keys: impl Iterator<Item = K> + Clone) -> Cmd {
         let count = keys.clone().count();

@@ -4,10 +4,11 @@
 
 use super::super::Script;
 use super::super::{CAUSE_KEY, SCRIPT_KEY, channel};
+use super::ledger;
 use super::process::{Process, server_time};
 use super::scripts::{Call, run, run_batch};
 use super::store::{Answer, ErrorReply, Store, number_of};
-use crate::quorum::{self, Moment, ServerFacts};
+use crate::quorum::{self, Moment};
 use crate::sys::clock::wall_clock;
 use redis::Value;
 
@@ -27,9 +28,7 @@ pub(super) fn answer(
         b"PING" => Ok(Value::SimpleString("PONG".to_owned())),
         b"HELLO" => Ok(hello()),
         b"CLIENT" | b"SCRIPT" => Ok(Value::Okay),
-        b"INFO" => Ok(bulk(
-            info(word(words, 1), &process.facts(now), store).into_bytes(),
-        )),
+        b"INFO" => Ok(bulk(info(word(words, 1), process, now, store).into_bytes())),
         b"TIME" => Ok(time(now)),
         b"EVAL" => eval(store, words, process, now, messages),
         b"SCAN" => scan(store, words),
@@ -68,6 +67,11 @@ fn on_keys(store: &mut Store, words: &[Vec<u8>]) -> Option<Answer> {
             .get(key)
             .map(|value| value == Some(word(words, 2)))
             .map(|ours| Value::Int(i64::from(ours && store.delete(key)))),
+        b"HGET" => (store.field(key, word(words, 2)))
+            .map(|value| value.map_or(Value::Nil, |value| bulk(value.to_vec()))),
+        b"HDEL" => {
+            (store.delete_field(key, word(words, 2))).map(|existed| Value::Int(existed.into()))
+        }
         b"INCR" => store.increment(key).map(Value::Int),
         b"RPUSH" => store
             .append(key, keys.len().saturating_sub(1))
@@ -122,7 +126,7 @@ fn eval(
     now: Moment,
     messages: &mut Vec<Message>,
 ) -> Answer {
-    let Some((script, is_batch)) = Script::of(word(words, 1)) else {
+    let Some((script, form)) = Script::of(word(words, 1)) else {
         return Err(ErrorReply::new(
             "ERR an in-process master knows only quorumlock's own scripts",
         ));
@@ -145,14 +149,21 @@ fn eval(
     };
 
     let mut published = Vec::new();
-    let run = if is_batch { run_batch } else { run };
-    let answer = run(
-        store,
-        script,
-        &Call { keys, args },
-        server_time(now),
-        &mut published,
-    );
+    let now = server_time(now);
+    let mut run_one = |call: &Call<'_>| {
+        let mut run =
+            |store: &mut Store, call: &Call<'_>| run(store, script, call, now, &mut published);
+        if !form.keeps_ledger {
+            return run(store, call);
+        }
+        let (reply, freed) = ledger::record(store, call, now, run)?;
+        published.extend(freed.into_iter().map(|key| (key, call.token().to_vec())));
+        Ok(reply)
+    };
+    let answer = match form.is_batch {
+        true => run_batch(&Call { keys, args }, run_one),
+        false => run_one(&Call { keys, args }),
+    };
 
     messages.extend(
         published
@@ -200,7 +211,8 @@ fn hello() -> Value {
     Value::Map(fields.into_iter().map(field).collect())
 }
 
-fn info(section: &[u8], server: &ServerFacts, store: &Store) -> String {
+fn info(section: &[u8], process: &Process, now: Moment, store: &Store) -> String {
+    let server = process.facts(now);
     let run_id = server.run_id;
     let uptime = server.uptime.as_secs();
     let server = format!(
@@ -216,8 +228,14 @@ fn info(section: &[u8], server: &ServerFacts, store: &Store) -> String {
             let keys = store.keys().count();
             format!("# Keyspace\r\ndb0:keys={keys},expires={expiring},avg_ttl=0\r\n")
         }
-        b"memory" => "# Memory\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n".to_owned(),
-        b"stats" => "# Stats\r\nevicted_keys:0\r\n".to_owned(),
+        b"memory" => {
+            let limit = process.eviction_policy.map_or(0, |_| 1 << 30);
+            let policy = process.eviction_policy.unwrap_or("noeviction");
+            format!(
+                "# Memory\r\nused_memory:1000000\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n"
+            )
+        }
+        b"stats" => format!("# Stats\r\nevicted_keys:{}\r\n", store.evictions),
         b"commandstats" => format!(
             "# Commandstats\r\ncmdstat_info:calls=1,\r\ncmdstat_del:calls={},\r\n\
              cmdstat_flushall:calls={},\r\n",

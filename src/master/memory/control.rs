@@ -92,6 +92,7 @@ impl Memory {
         self.lock().process.restart((self.clock)());
         self.lock().store.has_deleted = false;
         self.lock().store.flushes = 0;
+        self.lock().store.evictions = 0;
         self.recover();
     }
 
@@ -112,6 +113,39 @@ impl Memory {
     /// Acts like an ACL without the floors of fencing counters.
     pub(crate) fn forbid_floors(&self) {
         self.lock().process.allows_floors = false;
+    }
+
+    /// Gives it a memory limit with this `maxmemory-policy`.
+    pub(crate) fn evict_by(&self, policy: &'static str) {
+        self.lock().process.eviction_policy = Some(policy);
+    }
+
+    /// Evicts and returns the keys that its policy allows and `is_chosen` accepts. That is also told
+    /// whether a key has an expiry.
+    pub(crate) fn fill(&self, mut is_chosen: impl FnMut(&[u8], bool) -> bool) -> Vec<Vec<u8>> {
+        let state = &mut *self.lock();
+        let (store, policy) = (&mut state.store, state.process.eviction_policy);
+        store.advance((self.clock)());
+
+        let may_evict = |key: &&[u8]| {
+            policy.is_some_and(|policy| policy.starts_with("allkeys") || store.ms_left(key) >= 0)
+        };
+        let keys = store
+            .keys()
+            .filter(may_evict)
+            .filter(|key| is_chosen(key, store.ms_left(key) >= 0));
+        let keys = Vec::from_iter(keys.map(<[u8]>::to_vec));
+        for key in &keys {
+            store.expire_now(key);
+            store.evictions += 1;
+        }
+        keys
+    }
+
+    /// The field `key` of the hash `ledger`.
+    pub(crate) fn listed(&self, ledger: &[u8], key: &[u8]) -> Option<String> {
+        let store = &self.lock().store;
+        String::from_utf8(store.field(ledger, key).ok()??.to_vec()).ok()
     }
 
     pub(crate) fn run_id(&self) -> RunId {

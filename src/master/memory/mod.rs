@@ -11,6 +11,7 @@ mod answer;
 #[cfg(test)]
 mod control;
 mod floors;
+mod ledger;
 mod process;
 mod queue;
 mod readers;

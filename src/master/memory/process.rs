@@ -11,6 +11,8 @@ pub(super) struct Process {
     /// The start time.
     began: Moment,
     pub(super) allows_floors: bool,
+    /// Its `maxmemory-policy`, if it has a memory limit.
+    pub(super) eviction_policy: Option<&'static str>,
 }
 
 impl Process {
@@ -19,6 +21,7 @@ impl Process {
             id: (number, 0),
             began,
             allows_floors: true,
+            eviction_policy: None,
         }
     }
 

@@ -44,6 +44,10 @@ pub(super) fn run(
 ) -> Answer {
     let message = |key: &[u8]| (key.to_vec(), call.token().to_vec());
     match script {
+        Script::Acquire => Ok(match acquire_all(store, call)? {
+            Value::Int(0) => Value::Okay,
+            _ => Value::Nil,
+        }),
         Script::AcquireAll => acquire_all(store, call),
         Script::RecreateAll => recreate_all(store, call),
         Script::Delete => delete_all(store, call, |_| ()),
@@ -83,18 +87,13 @@ pub(super) fn run(
         Script::Swap => swap(store, call),
         Script::Touch => touch(store, call),
         Script::Preflight => Ok(Value::Int(0)),
-        Script::MaySet | Script::MayList => Ok(Value::Int(1)),
+        Script::Tend => super::ledger::tend(store, call, now),
+        Script::MaySet | Script::MayList | Script::Relist => Ok(Value::Int(1)),
     }
 }
 
 /// Runs each call of a batch; see `master/commands/merge.rs`.
-pub(super) fn run_batch(
-    store: &mut Store,
-    script: Script,
-    batch: &Call<'_>,
-    now: ServerTime,
-    published: &mut Vec<(Vec<u8>, Vec<u8>)>,
-) -> Answer {
+pub(super) fn run_batch(batch: &Call<'_>, mut run: impl FnMut(&Call<'_>) -> Answer) -> Answer {
     let count = number_of(batch.args.last().map(Vec::as_slice).unwrap_or_default())?;
     let count = usize::try_from(count).unwrap_or(0);
     let result = |index: usize| {
@@ -104,7 +103,7 @@ pub(super) fn run_batch(
             keys: &batch.keys[index * keys..][..keys],
             args: &batch.args[index * args..][..args],
         };
-        run(store, script, &call, now, published).unwrap_or_else(ErrorReply::into_value)
+        run(&call).unwrap_or_else(ErrorReply::into_value)
     };
     Ok(Value::Array((0..count).map(result).collect()))
 }

@@ -42,6 +42,7 @@ enum Data {
     Text(Vec<u8>),
     /// A list's length. Lists exist only to provoke WRONGTYPE.
     List(i64),
+    Hash(BTreeMap<Vec<u8>, Vec<u8>>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -61,6 +62,7 @@ pub(super) struct Store {
     /// Whether a deleting command has run, which `INFO commandstats` shows.
     pub(super) has_deleted: bool,
     pub(super) flushes: u64,
+    pub(super) evictions: u64,
 }
 
 impl Store {
@@ -71,6 +73,7 @@ impl Store {
             next_expiry: Moment::MAX,
             has_deleted: false,
             flushes: 0,
+            evictions: 0,
         }
     }
 
@@ -134,12 +137,59 @@ impl Store {
             until: None,
         });
         match &mut entry.data {
-            Data::Text(_) => Err(ErrorReply::wrong_type()),
+            Data::Text(_) | Data::Hash(_) => Err(ErrorReply::wrong_type()),
             Data::List(length) => {
                 *length = length.saturating_add(i64::try_from(more).unwrap_or(i64::MAX));
                 Ok(*length)
             }
         }
+    }
+
+    /// `HGET`.
+    pub(super) fn field(&self, key: &[u8], field: &[u8]) -> Result<Option<&[u8]>, ErrorReply> {
+        match self.entries.get(key).map(|entry| &entry.data) {
+            None => Ok(None),
+            Some(Data::Hash(fields)) => Ok(fields.get(field).map(Vec::as_slice)),
+            Some(Data::Text(_) | Data::List(_)) => Err(ErrorReply::wrong_type()),
+        }
+    }
+
+    /// The names of a hash's fields.
+    pub(super) fn fields(&self, key: &[u8]) -> Vec<Vec<u8>> {
+        match self.entries.get(key).map(|entry| &entry.data) {
+            Some(Data::Hash(fields)) => fields.keys().cloned().collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// `HSET`.
+    pub(super) fn set_field(
+        &mut self,
+        key: &[u8],
+        field: &[u8],
+        value: &[u8],
+    ) -> Result<(), ErrorReply> {
+        let entry = self.entries.entry(key.to_vec()).or_insert(Entry {
+            data: Data::Hash(BTreeMap::new()),
+            until: None,
+        });
+        let Data::Hash(fields) = &mut entry.data else {
+            return Err(ErrorReply::wrong_type());
+        };
+        fields.insert(field.to_vec(), value.to_vec());
+        Ok(())
+    }
+
+    /// `HDEL`. A hash ends with its last field.
+    pub(super) fn delete_field(&mut self, key: &[u8], field: &[u8]) -> Result<bool, ErrorReply> {
+        let existed = self.field(key, field)?.is_some();
+        if let Some(Data::Hash(fields)) = self.entries.get_mut(key).map(|entry| &mut entry.data) {
+            fields.remove(field);
+            if fields.is_empty() {
+                self.entries.remove(key);
+            }
+        }
+        Ok(existed)
     }
 
     pub(super) fn clear(&mut self) {
@@ -157,7 +207,7 @@ impl Store {
         match self.entries.get(key).map(|entry| &entry.data) {
             None => Ok(None),
             Some(Data::Text(value)) => Ok(Some(value)),
-            Some(Data::List(_)) => Err(ErrorReply::wrong_type()),
+            Some(Data::List(_) | Data::Hash(_)) => Err(ErrorReply::wrong_type()),
         }
     }
 

@@ -3,6 +3,7 @@
 //! Both get the same seeded random commands; replies and data are compared after each. The
 //! in-memory clock is frozen here; `store.rs` tests expiry.
 
+mod ledger;
 mod queue;
 
 use super::super::{

@@ -1,9 +1,9 @@
 //! Checks that a master still has its admission, after the commands that depend on it (R25, R31).
 
 use super::marker::{info, number};
-use crate::master::commands::parse;
+use crate::master::commands::{ledger, parse};
 use crate::master::net::connect::field;
-use crate::master::{Fault, FaultKind, Survey, ask};
+use crate::master::{Fault, FaultKind, Key, Survey, ask};
 use crate::quorum::RivalVerdict;
 use redis::{Cmd, Value};
 use std::sync::Arc;
@@ -25,6 +25,8 @@ pub(crate) struct MarkerCheck {
     pub(crate) replication_id: Option<String>,
     /// A group's count of full synchronizations.
     pub(crate) syncs: Option<u64>,
+    /// The key and the ID of a ledger that the master can evict.
+    pub(crate) ledger: Option<(Key, String)>,
 }
 
 /// The part that a confirmation's [`Survey`] answers: the recorded links of a group have stayed.
@@ -58,6 +60,7 @@ impl AdmissionCheck {
             [
                 marker.replication_id.is_some(),
                 marker.syncs.is_some(),
+                marker.ledger.is_some(),
                 links.is_some(),
             ]
         };
@@ -83,9 +86,11 @@ impl MarkerCheck {
     pub(crate) fn commands(&self) -> impl Iterator<Item = Cmd> {
         let identity = self.replication_id.as_ref().map(|_| info("replication"));
         let stats = self.syncs.map(|_| info("stats"));
+        let ledger = self.ledger.as_ref().map(|(key, _)| ledger::read_id(key));
         identity
             .into_iter()
             .chain(stats)
+            .chain(ledger)
             .chain([ask(&[b"GET", &self.key])])
     }
 
@@ -94,12 +99,13 @@ impl MarkerCheck {
     pub(crate) fn verify(&self, replies: &mut Vec<Value>) -> bool {
         let mut pop = || Some(parse::text(&replies.pop()?)?.to_owned());
         let same_marker = pop().is_some_and(|stored| stored.starts_with(&self.text));
+        let same_ledger = (self.ledger.as_ref()).is_none_or(|(_, id)| pop().as_ref() == Some(id));
         let syncs = self.syncs.and_then(|_| number(&pop()?, "sync_full"));
         let id = self
             .replication_id
             .as_ref()
             .and_then(|_| field(&pop()?, "master_replid"));
-        same_marker && id == self.replication_id && syncs == self.syncs
+        same_marker && same_ledger && id == self.replication_id && syncs == self.syncs
     }
 }
 
@@ -138,6 +144,7 @@ mod tests {
             text: "member a 0 ".to_owned(),
             replication_id: Some(id.to_owned()),
             syncs: Some(2),
+            ledger: None,
         };
         AdmissionCheck::new(marker, recorded.map(Vec::from), &Arc::default())
     }

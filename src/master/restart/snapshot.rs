@@ -143,6 +143,7 @@ impl Snapshot {
             text: format!("{stage} {} {since} {flag}", marker.run_id),
             replication_id: self.report.replication_id.clone(),
             syncs: self.recorded_syncs(),
+            ledger: None,
         };
         Some((check, self.recorded_links()))
     }

@@ -45,6 +45,7 @@ pub(super) fn plan(clients: Vec<Client>, faults: Vec<Fault>) -> Plan {
         group: None,
         floors: false,
         info: true,
+        eviction: None,
         declared_new: true,
         ttl: TTL,
         restarts: Guarded,

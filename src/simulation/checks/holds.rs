@@ -3,12 +3,14 @@
 use super::super::health::Health;
 use super::super::history::{History, Hold, Open, Outage, Request};
 use super::super::plan::{
-    FOREVER, Job, Kind, MAX_HOLD, MIN_VALIDITY, Millis, Plan, Procedure, TIMEOUT, TTL, Usage,
+    FOREVER, Job, Kind, MAX_HOLD, MIN_VALIDITY, Millis, Plan, Procedure, ROLL_CALL, TIMEOUT, TTL,
+    Usage,
 };
 use super::super::time::{now, sleep, span};
 use super::super::world::World;
 use super::Check;
 use super::fences::check_fences;
+use super::ledgers::{has_lost_ledger, lists};
 use super::roll_calls::{UNHEARD, could_not_object};
 use super::turns::had_only_minority_faults;
 use crate::lock::Held;
@@ -300,8 +302,22 @@ fn check_backing(world: &World<'_>, history: &mut History, request: &Request, he
                     && last(outage) >= began
             })
     };
-    let backs =
-        |server: &usize| has_keys_on(world, *server, held, held.remaining()) || has_lost(*server);
+    // A master that has lost its ledger does not vote until its holders have had time to enter again.
+    let is_listed = |server: usize| {
+        let rate = 1_000_000 + world.faults.drift_of(server);
+        let span = held.remaining() * u32::try_from(rate).unwrap() / 1_000_000;
+        lists(
+            world,
+            server,
+            held,
+            span.saturating_sub(Duration::from_millis(1)),
+        ) || has_lost_ledger(history, server, now().saturating_sub(ROLL_CALL))
+    };
+    let backs = |server: &usize| {
+        has_keys_on(world, *server, held, held.remaining())
+            || has_lost(*server)
+            || is_listed(*server)
+    };
     // Until that procedure ends, only clients that use the primary as a plain server get locks.
     let is_plain =
         world.plan.procedure == Some(Procedure::StateReplicas) && !history.procedure_done;

@@ -20,6 +20,7 @@
 mod cleanup;
 mod fences;
 mod holds;
+mod ledgers;
 mod liveness;
 mod reports;
 mod roll_calls;
@@ -32,6 +33,7 @@ pub(super) use holds::{
     begin_hold, end_hold, may_overlap, may_show_an_old_leader, note_backers, valid_until,
     watch_validity,
 };
+pub(super) use ledgers::{EVICTED_LOCK, RELISTED, ledger_key, note_ledgers};
 pub(super) use liveness::{is_operator_blocked, judge_waiters_after_close};
 pub(super) use reports::{Releasing, judge_extension, judge_record, judge_status};
 pub(super) use situations::{count_situations, required_situations};
@@ -49,7 +51,7 @@ const INSPECT_EVERY: Millis = 250;
 pub(super) enum Check {
     /// No lock has more holders than its kind allows.
     Holders,
-    /// A quorum keeps a guard's keys for as long as it is valid, even if no rival comes.
+    /// A quorum keeps a guard's keys, or lists them in its ledger, for as long as it is valid, even if no rival comes.
     Backing,
     /// A holder hears of its loss in time, and work under `run` ends then.
     Loss,
@@ -94,6 +96,7 @@ pub(super) async fn watch_masters(world: &World<'_>) {
     let mut strays = cleanup::Strays::default();
     loop {
         sleep(INSPECT_EVERY).await;
+        ledgers::note_ledgers(world);
         holds::inspect(world);
         fences::inspect(world);
         strays.inspect(world);

@@ -13,6 +13,7 @@ use crate::lock::Restarts;
 use crate::master::FaultKind;
 use crate::quorum::{Marker, MarkerState, ServerTime, quorum_of};
 use crate::sys::lock;
+use std::collections::BTreeSet;
 
 pub(super) const UNHEARD: &str = "a second holder beside one that could not object";
 pub(super) const HARMLESS: &str = "a grant after a harmless flush";
@@ -74,11 +75,14 @@ pub(super) fn latest_unopposed(history: &History) -> Option<RollCall> {
 /// For how much of `from..until` a client may have waited for roll calls. It reads a marker again
 /// only when the roll call is due to end.
 pub(super) fn time_in_roll_calls(history: &History, from: Millis, until: Millis) -> Millis {
+    let of_markers = roll_calls(history).map(|it| (it.from, it.until));
+    let of_ledgers = history.ledgers.values().map(|from| (*from, *from));
+
     let (mut total, mut counted_until) = (0, from);
-    for roll_call in roll_calls(history) {
-        let end = roll_call.until.max(roll_call.from + ROLL_CALL);
+    for (began, ended) in BTreeSet::from_iter(of_markers.chain(of_ledgers)) {
+        let end = ended.max(began + ROLL_CALL);
         let end = end.saturating_add(TIMEOUT).min(until);
-        total += end.saturating_sub(roll_call.from.max(counted_until));
+        total += end.saturating_sub(began.max(counted_until));
         counted_until = counted_until.max(end);
     }
     total
@@ -101,8 +105,9 @@ pub(super) fn roll_call_allowance(plan: &Plan, history: &History, call: &Call) -
 
 /// How long a call that has met a flush may wait to learn whether a roll call follows.
 pub(super) fn flush_allowance(history: &History, call: &Call) -> Millis {
-    let erases =
-        |fault: &Fault| matches!(fault.0, Kind::Flush(_) | Kind::Evict(_)) && fault.1 <= call.until;
+    let erases = |fault: &Fault| {
+        matches!(fault.0, Kind::Flush(_) | Kind::Evict(_) | Kind::Fill(..)) && fault.1 <= call.until
+    };
     let answers = call.error.iter().flat_map(|error| error.masters());
     let mut faults = answers.filter_map(|answer| answer.answer().fault_kind());
     match faults.any(|kind| kind == FaultKind::NotAdmitted) && history.faults.iter().any(erases) {

@@ -86,6 +86,7 @@ fn absences(
             Kind::Pause(client, _) | Kind::Death(client) if client == request.client => {
                 unseen_gap(plan)
             }
+            Kind::Fill(other, _) if other == master => unseen_gap(plan),
             Kind::ForceRelease => unseen_gap(plan),
             _ => return None,
         };

@@ -48,7 +48,7 @@ impl Dice {
     }
 
     /// A holder, and rivals that have just started at the `first` loss, or that start again and again.
-    fn add_rivals(&mut self, plan: &mut Plan, is_short: bool, first: Millis) {
+    pub(super) fn add_rivals(&mut self, plan: &mut Plan, is_short: bool, first: Millis) {
         let job = self.pick(&JOBS);
         let jobs = match job {
             Job::Reader => [Job::Exclusive, Job::Fenced, Job::Reader],

@@ -5,6 +5,7 @@
 
 mod crowds;
 mod emptied;
+mod evicting;
 mod faults;
 mod group;
 mod losses;
@@ -15,6 +16,8 @@ use super::plan::{Client, FOREVER, Fault, Job, Kind, Plan, Procedure, Step, TTL,
 use crate::config::Topology;
 use crate::lock::Restarts;
 use crate::sys::simulated::splitmix;
+
+pub(super) use evicting::evicting_plan;
 
 pub(super) const JOBS: [Job; 9] = [
     Job::Exclusive,
@@ -53,14 +56,15 @@ pub(super) const TOPOLOGIES: [Topology; 3] =
 /// A seeded random generator, with the methods that fill in a plan.
 pub(super) struct Dice(pub(super) u64);
 
-pub(super) fn plan(seed: u64) -> Plan {
-    let mut dice = Dice(seed);
-    let mut plan = Plan {
+/// A plan without clients or faults.
+fn blank_plan(seed: u64, dice: &mut Dice) -> Plan {
+    Plan {
         seed,
         masters: dice.pick(&[3, 3, 5]),
         group: None,
         floors: dice.chance(10),
         info: true,
+        eviction: None,
         declared_new: dice.chance(65),
         ttl: TTL,
         restarts: Restarts::Guarded,
@@ -72,7 +76,12 @@ pub(super) fn plan(seed: u64) -> Plan {
         procedure: None,
         faults: Vec::new(),
         triggers: Vec::new(),
-    };
+    }
+}
+
+pub(super) fn plan(seed: u64) -> Plan {
+    let mut dice = Dice(seed);
+    let mut plan = blank_plan(seed, &mut dice);
     match dice.below(100) {
         _ if seed % 4 == 3 => dice.fill_replicated(&mut plan),
         _ if seed % 8 == 4 => dice.fill_emptied(&mut plan),

@@ -250,7 +250,10 @@ fn needs_memory(words: &[Vec<u8>]) -> bool {
 fn keys<'a>(words: &'a [&'a str]) -> &'a [&'a str] {
     match words {
         ["EVAL", _, count, rest @ ..] => &rest[..count.parse().unwrap()],
-        ["GET" | "SET" | "DEL" | "DELIFEQ" | "PTTL" | "PEXPIRE", ..] => &words[1..2],
+        [
+            "GET" | "SET" | "DEL" | "HGET" | "HDEL" | "DELIFEQ" | "PTTL" | "PEXPIRE",
+            ..,
+        ] => &words[1..2],
         _ => &[],
     }
 }

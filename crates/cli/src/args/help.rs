@@ -123,7 +123,7 @@ Limitations:
   If quorumlock and lock-warden are killed together, the kernel kills COMMAND
   but not its descendants.
   No lock can stop a write that is already in flight, and one master that loses
-  the key, as by eviction or a clock step, can allow a second holder. The manual
+  the key, as by a DEL or a clock step, can allow a second holder. The manual
   lists every case under \"Ways to get two holders\", in docs/guarantees.md.
 
 The report (--report FILE) is one JSON object:

@@ -299,6 +299,40 @@ impl Connection {
         Ok((found, ScanEnd::TooManyKeys))
     }
 
+    /// The keys that match `pattern` in the `ledger` of a server that can evict. They may be gone.
+    ///
+    /// A ledger that is forbidden lists nothing. That leaves the status of every lock unknown.
+    pub(crate) async fn scan_ledger(
+        &mut self,
+        ledger: &[u8],
+        pattern: &[u8],
+        at_most: usize,
+    ) -> QueryResult<Vec<Vec<u8>>> {
+        let (mut found, mut cursor) = (Vec::new(), b"0".to_vec());
+        loop {
+            let args: [&[u8]; 7] = [
+                b"HSCAN", ledger, &cursor, b"MATCH", pattern, b"COUNT", b"1000",
+            ];
+            let page = match self.query(&args).await {
+                Err(error) if is_refusal(&error) => return Ok(found),
+                page => page?,
+            };
+            let Some([next, Value::Array(fields)]) = page.as_sequence() else {
+                return Err(unreadable());
+            };
+
+            let keys = fields.iter().step_by(2).filter_map(bytes);
+            found.extend(
+                keys.filter(|key| !key.starts_with(RESERVED_PREFIX))
+                    .map(<[u8]>::to_vec),
+            );
+            cursor = bytes(next).unwrap_or(b"0").to_vec();
+            if cursor == b"0" || found.len() > at_most {
+                return Ok(found);
+            }
+        }
+    }
+
     /// Drops the keys for which `command KEY args` succeeds with an `unwanted` reply.
     async fn drop_keys_if(
         &mut self,
@@ -320,6 +354,14 @@ impl Connection {
 /// lock values.
 fn is_own_lock(start: &[u8]) -> bool {
     start.starts_with(RESERVED_PREFIX) || quorumlock::quorum::Token::is_generated(start)
+}
+
+/// Whether the server does not let this user run the command at all.
+fn is_refusal(error: &QueryError) -> bool {
+    matches!(
+        error.kind,
+        FaultKind::NoPermission | FaultKind::Server | FaultKind::WrongPlace
+    )
 }
 
 /// Why a scan ended. Of several scans, the greatest counts.

@@ -16,6 +16,7 @@ mod causes;
 mod compatibility;
 mod config;
 mod documents;
+mod eviction;
 mod flock;
 mod force;
 mod groups;

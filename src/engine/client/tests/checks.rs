@@ -14,6 +14,7 @@ fn admit(fixture: &mut Fixture, master: usize, marker: &str, links: Option<Vec<u
         text: marker.to_owned(),
         replication_id: None,
         syncs: None,
+        ledger: None,
     };
     let check = Arc::new(AdmissionCheck::new(marker, links, &Arc::default()));
     fixture.change_voter(master, |voter| voter.grant_check = Some(check));

@@ -12,6 +12,7 @@ use crate::master::ask;
 use crate::master::commands::parse;
 use crate::quorum::{HOLD_CHECK, Moment, Readers, RestartPolicy};
 use crate::sys::clock;
+use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
 use std::future::ready;
@@ -41,7 +42,7 @@ impl AdmissionDriver {
                 tokio::time::sleep(now.until(due)).await;
             } else {
                 checked_at = now;
-                self.check_holds(master).await;
+                join(self.check_holds(master), self.relist(master)).await;
             }
         }
     }

@@ -10,6 +10,7 @@
 mod causes;
 mod clearance;
 mod holds;
+mod ledger;
 mod markers;
 mod max_ttl;
 mod relayed;
@@ -24,10 +25,11 @@ use super::TaskContext;
 use crate::engine::client::{Link, Voter};
 use crate::engine::shared::{Clearance, until};
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{AdmissionCheck, Fault, FaultKind, MarkerCheck};
+use crate::master::{AdmissionCheck, Fault, FaultKind, LEDGER_KEY, MarkerCheck};
 use crate::quorum::{Known, Marker, MarkerState, Moment, Order, RestartPolicy, Write};
 use crate::sys::{clock, lock};
 use futures_util::StreamExt;
+use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -101,6 +103,10 @@ impl AdmissionDriver {
             || self.engine.group(master).can_fail_over()
             || snapshot.report.replicated;
         marker.replication_id.take_if(|_| !may_fail_over);
+
+        let ledger = state.masters[master].ledger.as_ref();
+        let key = || self.engine.group(master).key(LEDGER_KEY).into();
+        marker.ledger = ledger.map(|ledger| (key(), ledger.id.clone()));
         Some(AdmissionCheck::new(marker, links, &self.new_links[master]).into())
     }
 
@@ -163,6 +169,10 @@ impl AdmissionDriver {
         self.state.borrow().readmission(master)
     }
 
+    fn is_read_only(&self) -> bool {
+        self.engine.core.settings.admission.policy == RestartPolicy::ReadOnly
+    }
+
     /// Changes the state and publishes the verdicts, unless restart protection is off.
     fn update(&self, change: impl FnOnce(&mut State)) {
         if self.engine.core.settings.admission.policy == RestartPolicy::Off {
@@ -174,15 +184,22 @@ impl AdmissionDriver {
 
     fn publish(&self) {
         let state = self.state.borrow();
+        let now = clock::now();
         let voter = |master| Voter {
             grant_check: self.grant_check(master),
-            ..state.voter(master)
+            ..state.voter_at(master, now)
         };
         let voters = Vec::from_iter((0..state.masters.len()).map(voter));
         *lock(&self.engine.core.verdicts) = voters.iter().map(|voter| voter.verdict).collect();
 
-        let now = clock::now();
-        let in_roll_call = state.machine.awaits_roll_call(now);
+        // The ledger's roll call holds attempts back like the marker's, if only its end is missing.
+        let count = |test: &dyn Fn(&Voter) -> bool| voters.iter().filter(|it| test(it)).count();
+        let voting = count(&|voter| voter.is_admitted(now));
+        let waiting = count(&|voter| voter.awaits_ledger || voter.is_in_roll_call);
+        let awaits_ledgers = count(&|voter| voter.awaits_ledger) > 0
+            && (voting + 1..=voting + waiting).contains(&self.engine.quorum_config.quorum());
+
+        let in_roll_call = awaits_ledgers || state.machine.awaits_roll_call(now);
         let mut roll_call = lock(&self.engine.core.roll_call);
         match (roll_call.end == Moment::MAX, in_roll_call) {
             (false, true) => *roll_call = now..Moment::MAX,
@@ -200,9 +217,10 @@ impl AdmissionDriver {
     pub(super) async fn run_admission(&self) {
         let mut running = FuturesUnordered::new();
         let run = async |master, generation, order| {
-            let result = match self.apply(master, generation, order).await {
-                Ok(snapshot) => Ok(self.with_cause(master, snapshot).await),
-                failed => failed,
+            let applied = self.apply(master, generation, order);
+            let (result, ledger) = match join(applied, self.open_ledger(master)).await {
+                (Ok(snapshot), Ok(ledger)) => (Ok(self.with_cause(master, snapshot).await), ledger),
+                (Err(fault), _) | (_, Err(fault)) => (Err(fault), None),
             };
             let hidden = result.as_ref().ok().filter(|it| it.report.run_id.is_none());
             if let Some(refusal) = hidden.and_then(|snapshot| snapshot.refusal.as_ref()) {
@@ -211,6 +229,7 @@ impl AdmissionDriver {
             }
             self.update(|state| {
                 if state.masters[master].generation == generation {
+                    state.masters[master].ledger = ledger;
                     state.handle_result(master, result, clock::now());
                 }
             });
@@ -257,7 +276,14 @@ impl AdmissionDriver {
         self.idle.set(idle);
 
         let retries = state.masters.iter().filter_map(|entry| entry.retry);
-        let due = retries.chain(state.machine.next_due(now)).min();
+        let ledgers = state
+            .masters
+            .iter()
+            .filter_map(|entry| entry.ledger.as_ref());
+        let ends = ledgers
+            .map(|ledger| ledger.complete_at)
+            .filter(|end| *end > now);
+        let due = retries.chain(ends).chain(state.machine.next_due(now)).min();
         due.unwrap_or(Moment::MAX)
     }
 

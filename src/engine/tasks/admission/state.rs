@@ -2,6 +2,7 @@
 //!
 //! It does no I/O, so a dry run or a relayed reading can have one of its own.
 
+use super::ledger::EvictableLedger;
 use crate::engine::client::{Link, Voter};
 use crate::engine::shared::LockState;
 use crate::master::restart::repair::admission_of;
@@ -36,7 +37,7 @@ pub(in crate::engine::tasks) struct State {
     pub(super) cleared_roll_call: Option<Marker>,
 }
 
-/// The evidence for an objection to a roll call, beside the remembered membership.
+/// What a handle needs in a roll call, beside the remembered membership.
 #[derive(Clone, Default)]
 pub(super) struct Memory {
     /// The hash of a script that the process of that membership has loaded.
@@ -45,6 +46,8 @@ pub(super) struct Memory {
     pub(super) unexamined_losses: u64,
     /// Until when a lock is valid that the master has lost with its marker.
     pub(super) lost_until: Option<Moment>,
+    /// The ID of a ledger that lists all of the handle's locks, for as long as the master has it.
+    pub(super) listed_in: Option<String>,
 }
 
 impl Memory {
@@ -63,6 +66,7 @@ pub(super) struct Master {
     pub(super) retry: Option<Moment>,
     /// The result of the latest operation.
     pub(super) latest: Option<Result<Snapshot, Fault>>,
+    pub(super) ledger: Option<EvictableLedger>,
 }
 
 impl State {
@@ -181,7 +185,22 @@ impl State {
             max_ttl: self.editor.config().max_ttl,
             is_sole_group: self.is_sole_group(),
             is_in_roll_call: matches!(self.machine.view(master).known, Known::Fresh(_)),
+            awaits_ledger: false,
             grant_check: None,
+        }
+    }
+
+    /// As [`voter`](Self::voter), after the roll call of a new ledger.
+    pub(super) fn voter_at(&self, master: usize, now: Moment) -> Voter {
+        let voter = self.voter(master);
+        let verdict = match &self.masters[master].ledger {
+            Some(ledger) => voter.verdict.after_ledger(ledger.complete_at, now),
+            None => voter.verdict,
+        };
+        Voter {
+            awaits_ledger: verdict != voter.verdict,
+            verdict,
+            ..voter
         }
     }
 

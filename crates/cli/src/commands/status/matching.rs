@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorumlock::__private::layout::{LEDGER_KEY, MARKER_KEY};
 use quorumlock::quorum::{Certainty, quorum_of};
 use quorumlock::{KeyState, MasterStatus, Membership, Redlock, Verdict};
 
@@ -162,13 +163,22 @@ async fn scan(
     pattern: &[u8],
 ) -> QueryResult<(Vec<Vec<u8>>, ScanEnd)> {
     let mut connection = entry.connect(REPLY_TIMEOUT).await?;
-    let (mut keys, mut end) = connection.scan(filter, pattern, MAX_LOCKS, None).await?;
+    let tag = &entry.master.marker_key()[MARKER_KEY.len()..];
+    let ledger = [LEDGER_KEY.as_bytes(), tag].concat();
+
     // A semaphore matches by its name, to which all slots but the first add a suffix.
-    if !pattern.ends_with(b"*") || pattern.ends_with(br"\*") {
-        let slots = [pattern, b"#slot:[1-9]*"].concat();
-        let (more, slots_end) = connection.scan(filter, &slots, MAX_LOCKS, None).await?;
-        keys.extend(more);
-        end = end.max(slots_end);
+    let slots = [pattern, b"#slot:[1-9]*"].concat();
+    let may_miss_slots = !pattern.ends_with(b"*") || pattern.ends_with(br"\*");
+
+    let (mut keys, mut end) = (Vec::new(), ScanEnd::Complete);
+    for pattern in [pattern]
+        .into_iter()
+        .chain(may_miss_slots.then_some(&*slots))
+    {
+        let (stored, stored_end) = connection.scan(filter, pattern, MAX_LOCKS, None).await?;
+        keys.extend(stored);
+        keys.extend(connection.scan_ledger(&ledger, pattern, MAX_LOCKS).await?);
+        end = end.max(stored_end);
     }
     Ok((keys, end))
 }

@@ -109,11 +109,12 @@ fn reports_misconfigured_masters() {
         .command(&["EVAL", "for i=1,5e7 do end", "0"])
         .unwrap();
     refuse_writes(&fleet[5]);
+    ask(&fleet[6], "CONFIG SET maxmemory 100mb");
     ask(&fleet[6], "CONFIG SET maxmemory-policy volatile-ttl");
     ask(&fleet[8], "CONFIG SET min-replicas-to-write 1");
     let report = run_doctor(&fleet.urls(), "--restarts off");
     report.said.expect(1);
-    report.assert_finding("danger", "eviction", &[0], "allkeys-lru");
+    report.assert_finding("warning", "eviction", &[0], "allkeys-lru");
     report.assert_finding("danger", "writes", &[1], "out of memory");
     report.assert_finding("warning", "head_room", &[1], "maxmemory");
     report.assert_finding("danger", "endless", &[2, 3, 4, 5, 6], "stuck");

@@ -80,8 +80,13 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
     ("&quorumlock:free:locks:*", PublishRelease),
 ];
 
-/// Rights that have a fallback. These tests leave them out.
-const WITH_FALLBACK: [&str; 5] = [
+/// Rights that have a fallback, or that only a master that can evict needs. These tests leave them out.
+const WITH_FALLBACK: [&str; 10] = [
+    "+hget",
+    "+hset",
+    "+hdel",
+    "+hscan",
+    "~quorumlock:ledger",
     "+setrange",
     "~quorumlock:floor:*",
     "+script|load",

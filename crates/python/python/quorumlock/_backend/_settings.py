@@ -31,6 +31,7 @@ class Settings:
     timeout: timedelta | None = None
     connect_timeout: timedelta | None = None
     max_pause: timedelta | None = None
+    keeps_ledger: bool = True
     authorities: str | None = None
     identity: tuple[str, str] | None = None
     connection_limit: int | None = None

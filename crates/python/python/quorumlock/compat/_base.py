@@ -99,7 +99,8 @@ class BaseLock(_PlainLock):
             raise self._wrong_client()
         if replicas is not None:
             _arguments.integer("replicas", replicas, 0, 255)
-            self._redlock = _mirror.group_for(redis, self._encode(name), replicas)
+            key = self._encode(name)
+            self._redlock = _mirror.group_for(redis, key, replicas, has_timeout=bool(timeout))
             return
         self._server = server_of(redis)
         self.register_scripts()  # type: ignore[attr-defined]

@@ -37,6 +37,9 @@ _MAX_PAUSE = timedelta(seconds=0.1)
 _MAX_CLUSTER_NODES = 9
 # The most clients of a role to keep. Each hash tag needs its own, and tags may be per lock.
 _MAX_KEPT = 32
+# The only role that keeps the ledger. Other libraries release with a bare DEL, which would leave an
+# entry. But these keys have an expiry where redis-py's have none, and so can be evicted.
+_LISTED = "group without a timeout"
 
 # By the modules that define them, since tests replace `redis.Redis` with a mock.
 SYNCHRONOUS = (redis.client.Redis, redis.cluster.RedisCluster)
@@ -111,7 +114,7 @@ def single_for(role: str, client: Any, shard: str = "", **settings: Any) -> Conn
     return via
 
 
-def group_for(client: Any, key: bytes, replicas: int) -> Redlock:
+def group_for(client: Any, key: bytes, replicas: int, *, has_timeout: bool) -> Redlock:
     """Returns a client with confirmed writes, whose prefix is the start of `key`."""
     query, prefix = {"replicas": replicas}, b""
     try:
@@ -126,7 +129,7 @@ def group_for(client: Any, key: bytes, replicas: int) -> Redlock:
         raise ConfigurationError(
             f"replicas cannot be used with {cause}; give the lock a Redlock instead of the client"
         ) from None
-    return _shared("group", url, prefix, _settings(options))
+    return _shared("group" if has_timeout else _LISTED, url, prefix, _settings(options))
 
 
 @functools.cache
@@ -143,7 +146,9 @@ def _shared(role: str, url: str, prefix: bytes, settings: Options, shard: str = 
     identity = (role, url, prefix, shard, *settings.items())
     if (redlock := _live.get(identity)) is None:
         redlock = Redlock(url, prefix=prefix, **settings)
-        resolved = dataclasses.replace(redlock._connection.settings, max_pause=_MAX_PAUSE)
+        resolved = dataclasses.replace(
+            redlock._connection.settings, max_pause=_MAX_PAUSE, keeps_ledger=role == _LISTED
+        )
         redlock._connection = Connection(resolved)
         redlock = _live.setdefault(identity, redlock)
     kept, place = _kept.setdefault(role, {}), (without_login(url), prefix, shard)

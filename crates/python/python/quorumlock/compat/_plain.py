@@ -28,7 +28,7 @@ from .._runtime import _clock
 from .._stack import _statement
 from . import _mirror, _script
 from ._judge import Judge
-from ._server import RECHECK_SECONDS, Attempt, Server, Verdict
+from ._server import Attempt, Server, Verdict
 
 T = TypeVar("T")
 
@@ -44,6 +44,8 @@ _UUID_FIXED_BITS, _UUID_VERSION_4 = 0xF000_C000 << 48, 0x4000_8000 << 48
 _MIN_TTL = 1
 # How often to try during a quarantine, which an operator can end early.
 _QUARANTINE_POLL_SECONDS = 0.1
+# How long a reading of the eviction policy is relied on.
+_POLICY_SECONDS = 10
 # A judgement may itself change the marker, and so may other clients.
 _MAX_JUDGEMENTS = 8
 
@@ -79,9 +81,9 @@ class _PlainLock(Judge):
     ) -> bool:
         token = _new_token() if given is None else self._encode(given)
         deadline = None if limit is None else time.monotonic() + limit
-        if self.timeout is None and _is_watchable(token) and not server.lacks_tls():
+        wants_watchdog = self.timeout is None and _is_watchable(token) and not server.lacks_tls()
+        if wants_watchdog and not await self._evicts_expiring_keys(server):
             attempt = Attempt(self, server, server.watched_ms, "k")
-            await self._check_eviction(server)
         else:
             attempt = Attempt(self, server, int(self.timeout * 1000) if self.timeout else None, "")
         if limit != 0:
@@ -106,19 +108,32 @@ class _PlainLock(Judge):
             if _attempt.get() is attempt:  # The collector closes a coroutine in any context.
                 _attempt.set(outer)
 
-    async def _check_eviction(self, server: Server) -> None:
-        if (now := _clock.monotonic()) < server.history.policy_due_at:
-            return
-        server.history.policy_due_at = now + RECHECK_SECONDS
-        policy = str((await self._info("memory")).get("maxmemory_policy", ""))
-        if not policy:  # Asking again would fill the ACL's log.
-            server.history.policy_due_at = math.inf
-        elif policy.startswith("volatile-"):
+    async def _evicts_expiring_keys(self, server: Server) -> bool:
+        """Whether the watchdog's expiry may expose a key to an eviction that redis-py's is spared."""
+        history = server.history
+        if (now := _clock.monotonic()) < history.policy_due_at:
+            return history.evicts_expiring_keys
+
+        try:
+            memory = dict(await self._reply(self.redis.info("memory")))
+            is_server = "used_memory" in memory
+        except ResponseError as error:  # A proxy may not know the command.
+            memory, is_server = {}, isinstance(error, NoPermissionError)
+
+        # A managed service that hides its policy has a volatile one by default.
+        policy = str(memory.get("maxmemory_policy", ""))
+        is_volatile = policy.startswith("volatile-") or (is_server and not policy)
+        history.evicts_expiring_keys = is_volatile and memory.get("maxmemory") != 0
+        # Asking again for a hidden policy would fill the ACL's log.
+        history.policy_due_at = now + _POLICY_SECONDS if policy else math.inf
+
+        if history.evicts_expiring_keys:
             server.warn_once(
-                "%s has the policy %s, so it may evict a held lock without a timeout, whose key"
-                " expires after a crash; with timeout=0 the key has no expiry, as in redis-py",
-                policy,
+                "%s %s, so it may evict keys that expire; a lock without a timeout therefore has"
+                " no watchdog and never expires, as in redis-py",
+                f"has the policy {policy}" if policy else "does not report its eviction policy",
             )
+        return history.evicts_expiring_keys
 
     async def _keep_trying(
         self,

@@ -93,6 +93,8 @@ class History:
     max_ttl: float | None = None
     # For applications that create a client per request.
     latest: "Server | None" = None
+    # What the latest reading of the eviction policy has shown, and when the next is due.
+    evicts_expiring_keys: bool = False
     policy_due_at: float = 0
     # Whether INFO describes another server than the one that has a lock's key, or none.
     is_proxy: bool = False

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorumlock::__private::Eviction;
 use quorumlock::Restarts;
 
 use super::fences;
@@ -10,42 +11,44 @@ use crate::commands::doctor::readings::{Deployment, Fsync, Info, Server, Unexpir
 use crate::output::names;
 
 pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
-    let evicts = |limited: bool| {
-        let of = deployment.with_info().filter_map(move |(index, _, info)| {
-            let policy = info.get("maxmemory_policy")?;
-            // A managed service can enforce a limit that it does not report.
-            let may_be_limited = info.number("maxmemory") != Some(0);
-            let wanted = policy != "noeviction" && may_be_limited == limited;
-            wanted.then(|| (index, policy.to_owned()))
-        });
-        group_equal(of)
-    };
     let fix = "CONFIG SET maxmemory-policy noeviction, and the same in the server's configuration file. A managed service has this setting in its console.";
     let mut findings = unreported(
         "eviction",
         deployment,
         "the eviction policy",
-        "Make sure that it is noeviction; managed services often evict by default.",
+        "Make sure that it is noeviction or a volatile one; an allkeys policy evicts fencing counters unnoticed here.",
         |info| info.lacks("maxmemory_policy"),
     );
-    for (indices, policy) in evicts(true) {
+
+    let evicting = deployment.with_info().filter_map(|(index, server, info)| {
+        let policy = info.get("maxmemory_policy")?;
+        let eviction = Eviction::of(Some(policy), info.number("maxmemory"));
+        let case = (policy.to_owned(), server.diagnosis.keeps_ledger);
+        eviction.is_certain().then_some((index, case))
+    });
+    for (indices, (policy, keeps_ledger)) in group_equal(evicting) {
         let what = format!(
             "Keys are evicted when memory is full (maxmemory-policy {policy}) {}.",
             on(deployment, &indices)
         );
-        let why = "An evicted lock can be acquired while its holder is still working, and an evicted fencing counter is reset.";
-        findings.push(Finding::danger("eviction", &indices, what).with_advice(why, fix));
+        let finding = match keeps_ledger {
+            true => Finding::warning("eviction", &indices, what),
+            false => Finding::danger("eviction", &indices, what),
+        };
+        let why = match Eviction::of(Some(&policy), None) {
+            _ if !keeps_ledger => {
+                "This client keeps no ledger there, so an evicted lock could be acquired while its holder is still working."
+            }
+            Eviction::Volatile => {
+                "The holder of an evicted lock loses it. The ledger keeps other holders out, except other libraries and releases before 0.2."
+            }
+            _ => {
+                "The holder of an evicted lock loses it. If the ledger is evicted too, locks pause, and a frozen or detached holder is not protected. After any eviction, tokens follow the clock and at-most-once jobs may be refused."
+            }
+        };
+        findings.push(finding.with_advice(why, fix));
     }
-    for (indices, policy) in evicts(false) {
-        let what = format!(
-            "The policy {policy} will evict locks once maxmemory is set {}.",
-            on(deployment, &indices)
-        );
-        findings.push(Finding::warning("eviction", &indices, what).with_advice(
-            "An evicted lock can be acquired while its holder is still working.",
-            fix,
-        ));
-    }
+
     let evicted = deployment.with_info().filter(|(_, _, info)| {
         let policy = info.get("maxmemory_policy");
         info.number("evicted_keys") > Some(0) && policy.is_none_or(|policy| policy == "noeviction")

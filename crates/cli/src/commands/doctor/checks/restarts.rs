@@ -4,7 +4,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorumlock::__private::Reason;
+use quorumlock::__private::{LEDGER_ACL, Reason};
 use quorumlock::{Diagnosis, Fault, FaultKind, Membership, QuarantineCause, Restarts};
 
 use crate::commands::doctor::findings::{Finding, group_equal, named, on, unreported};
@@ -41,10 +41,12 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
             "Clients cannot use {}: {cause}.",
             named(deployment, &indices)
         );
-        let forbids_marker = |fault: &Fault| Reason::of(fault) == Some(Reason::ForbiddenMarker);
-        let fix = match faults(deployment, &indices).any(forbids_marker) {
-            true => "Allow +eval +get +set ~quorumlock:member.",
-            false => "Resolve that error; a slow connection needs a longer --connect-timeout.",
+        let fix = match faults(deployment, &indices).find_map(Reason::of) {
+            Some(Reason::ForbiddenMarker) => "Allow +eval +get +set ~quorumlock:member.",
+            Some(Reason::ForbiddenLedger) => {
+                &format!("Allow {LEDGER_ACL}, or set maxmemory-policy noeviction.")
+            }
+            _ => "Resolve that error; a slow connection needs a longer --connect-timeout.",
         };
         findings
             .push(Finding::danger("client", &indices, what).with_advice("It does not vote.", fix));

@@ -192,17 +192,25 @@ fn levels(deployment: &Deployment, check: &str) -> Vec<Level> {
 }
 
 #[test]
-fn an_evicting_policy_is_a_danger_unless_memory_is_known_to_be_unlimited() {
+fn an_evicting_policy_is_only_a_warning_with_a_ledger() {
+    for policy in ["volatile-lru", "allkeys-lfu"] {
+        let mut deployment = healthy(3);
+        override_info(&mut deployment, 0, &format!("maxmemory_policy:{policy}"));
+        let server = deployment.masters[0].server.as_mut().unwrap();
+        server.diagnosis.keeps_ledger = true;
+        assert_eq!(levels(&deployment, "eviction"), [Level::Warning]);
+    }
+}
+
+#[test]
+fn without_a_ledger_it_is_a_danger_unless_memory_is_known_to_be_unlimited() {
     for (lines, expected) in [
         ("maxmemory_policy:volatile-lru", &[Level::Danger][..]),
         (
             "maxmemory_policy:volatile-lru\nmaxmemory:",
             &[Level::Danger],
         ),
-        (
-            "maxmemory_policy:volatile-lru\nmaxmemory:0",
-            &[Level::Warning],
-        ),
+        ("maxmemory_policy:volatile-lru\nmaxmemory:0", &[Level::Ok]),
         ("maxmemory_policy:\nmaxmemory:", &[Level::Unknown]),
         (
             "maxmemory_policy:\nevicted_keys:4",

@@ -1,0 +1,153 @@
+//! The roll call for a new ledger, in which holders enter their locks again.
+//!
+//! A ledger is new after an upgrade, a change of the policy, or its own eviction. Unlike a marker's
+//! roll call, this one cannot end in a quarantine, and says nothing about counters or periods.
+//!
+//! Invariant: where the ledger can be evicted, a grant counts only if the ledger that was there after
+//! it had existed for a whole roll call.
+
+use super::AdmissionDriver;
+use crate::engine::client::Command;
+use crate::engine::shared::LockState;
+use crate::master::commands::ledger::{self, Ledger, Tended};
+use crate::master::commands::parse::{self, into_result};
+use crate::master::{Fault, FaultKind, ask, server_time};
+use crate::quorum::Moment;
+use crate::sys::clock;
+use futures_util::future::join_all;
+use std::sync::Arc;
+
+/// How many locks are entered at once. All of them together could overflow the link's backlog.
+const LOCKS_PER_PAGE: usize = 512;
+
+/// A ledger that its master can evict.
+#[derive(Clone)]
+pub(super) struct EvictableLedger {
+    pub(super) id: String,
+    /// The end of its roll call.
+    pub(super) complete_at: Moment,
+}
+
+impl AdmissionDriver {
+    /// The master's ledger, if votes depend on its age. It is created if it is missing.
+    pub(super) async fn open_ledger(
+        &self,
+        master: usize,
+    ) -> Result<Option<EvictableLedger>, Fault> {
+        let known = self.state.borrow().masters[master].ledger.clone();
+        let key = self.engine.links()[master].ledger.evictable_key().cloned();
+        let Some(key) = key.filter(|_| known.is_none() && !self.is_read_only()) else {
+            return Ok(known);
+        };
+
+        let Tended { id, age, .. } =
+            Tended::parse(&self.engine.query(master, ledger::tend(&key)).await?)?;
+        let roll_call = self.engine.core.settings.admission.roll_call;
+        let complete_at = clock::now().plus(roll_call.saturating_sub(age));
+        Ok(Some(EvictableLedger { id, complete_at }))
+    }
+
+    /// A new socket to `master` is about to take requests.
+    pub(in crate::engine::tasks) fn handle_ledger(
+        &self,
+        master: usize,
+        ledger: &Ledger,
+        is_first: bool,
+    ) {
+        let listed_in = &mut self.state.borrow_mut().memories[master].listed_in;
+        match ledger {
+            // Entering its locks again could undo a forced release.
+            Ledger::Kept { id, .. } if is_first => listed_in.clone_from(id),
+            Ledger::Kept { .. } => {}
+            Ledger::Unused | Ledger::Forbidden(_) => *listed_in = None,
+        }
+    }
+
+    /// Enters this handle's locks, unless the master's ledger is known to list them.
+    ///
+    /// Returns `None` if the master has no ledger or has not answered. The next check then makes up for it.
+    pub(super) async fn relist(&self, master: usize) -> Option<()> {
+        let engine = &self.engine;
+        let key = engine.links()[master].ledger.key().cloned()?;
+        let listed_in = self.state.borrow().memories[master].listed_in.clone();
+
+        let read = Command::one(ledger::read_id(&key));
+        let id = match parse::text(&engine.observe(master, read).await?) {
+            Some(id) if listed_in.as_deref() == Some(id) => return Some(()),
+            Some(id) => id.to_owned(),
+            None => {
+                let create = Command::one(ledger::tend(&key));
+                Tended::parse(&engine.observe(master, create).await?)
+                    .ok()?
+                    .id
+            }
+        };
+
+        // A lost lock is entered too, since the work under it may not have stopped yet.
+        let enter = async |lock: &Arc<LockState>| {
+            let left = clock::now().until(lock.valid_until());
+            let ttl = left.saturating_add(engine.core.settings.admission.drift.of(left));
+            let command = Command::Relist {
+                claim: Arc::clone(&lock.claim),
+                ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
+            };
+            engine.observe(master, command).await.is_some() || !lock.is_relied_on(clock::now())
+        };
+
+        let mut holds = engine.holds();
+        holds.retain(|lock| lock.claim.granted.get().contains(master));
+        let mut is_complete = true;
+        for page in holds.chunks(LOCKS_PER_PAGE) {
+            is_complete &= !join_all(page.iter().map(enter)).await.contains(&false);
+        }
+        self.state.borrow_mut().memories[master].listed_in = is_complete.then_some(id);
+        Some(())
+    }
+
+    /// Fails unless the master's ledger listed every holder when it was read, at `read_at` or later.
+    ///
+    /// This is for a read-only handle, which has no vote to go by and creates no ledger.
+    pub(in crate::engine::tasks) async fn check_ledger(
+        &self,
+        master: usize,
+        has_erased_keys: bool,
+        read_at: Moment,
+    ) -> Result<(), Fault> {
+        let ledger = self.engine.links()[master].ledger.clone();
+        if let Some(refusal) = ledger.refusal() {
+            return Err(refusal.clone());
+        }
+        let Some(key) = ledger.evictable_key().filter(|_| has_erased_keys) else {
+            return Ok(());
+        };
+
+        let roll_call = self.engine.core.settings.admission.roll_call;
+        let read_age = async || {
+            let commands = vec![ledger::read_id(key), ask(&[b"TIME"])];
+            let mut replies = self.engine.query_many(master, commands).await?.into_iter();
+            let created_at = ledger::created_at(&into_result(replies.next())?);
+            let now = server_time(&into_result(replies.next())?);
+            Ok::<_, Fault>(
+                created_at
+                    .zip(now)
+                    .map(|(created_at, now)| created_at.until(now)),
+            )
+        };
+
+        // Any holder would create a missing ledger within a roll call.
+        let mut age = read_age().await?;
+        if age.is_none() {
+            tokio::time::sleep(roll_call).await;
+            age = read_age().await?;
+        }
+
+        match age {
+            Some(age) if age < roll_call.saturating_add(clock::now().since(read_at)) => {
+                let detail =
+                    "it has evicted keys, and its ledger is too new to list every held lock";
+                Err(Fault::with_detail(FaultKind::NotAdmitted, detail))
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Commands for the ledger of a master that can evict. `quorum/eviction.rs` says which masters have one.
+//!
+//! The ledger is a hash without an expiry. Under a lock's key it has ` TOKEN:DEADLINE` for each
+//! holder, readers last, in milliseconds of the master's clock. The field [`SINCE`] has the time of
+//! its creation in microseconds, which also identifies it.
+//!
+//! `lua/ledger.lua` wraps the scripts of the locks, so each of those has only one definition.
+//!
+//! Invariants:
+//! 1. An entry is written by the script that grants or extends its lock, and lasts as long as the key would.
+//! 2. Only its own token's delete, a forced release or its deadline ends an entry.
+
+use super::compact::Compact;
+use super::merge::{split, words};
+use super::parse::{self, into_result, unexpected};
+use super::scripts::Script;
+use crate::master::{Fault, Key, Keys, ask};
+use crate::quorum::{Readers, ServerTime, Token};
+use redis::{Cmd, RedisWrite, Value};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+/// No lock's key can have this name, since its prefix is reserved.
+pub(crate) const SINCE: &str = "quorumlock:since";
+
+/// The permissions that a ledger takes, beyond those of any lock.
+pub const LEDGER_ACL: &str = "+hget +hset +hdel +hscan +time ~quorumlock:ledger*";
+
+/// Whether a connection keeps its master's ledger.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Ledger {
+    /// The master cannot evict. Or it cannot keep a ledger, and is not refused for that.
+    #[default]
+    Unused,
+    Kept {
+        key: Key,
+        /// Its ID when the connection was opened, if that was read.
+        id: Option<String>,
+        /// The master can evict the ledger too.
+        is_evictable: bool,
+    },
+    /// The master can evict and its ACL forbids the ledger, so it must not vote.
+    Forbidden(Fault),
+}
+
+impl Ledger {
+    pub(crate) fn key(&self) -> Option<&Key> {
+        match self {
+            Self::Kept { key, .. } => Some(key),
+            Self::Unused | Self::Forbidden(_) => None,
+        }
+    }
+
+    /// The key, if the ledger can be evicted.
+    pub(crate) fn evictable_key(&self) -> Option<&Key> {
+        let is_evictable = matches!(self, Self::Kept { is_evictable, .. } if *is_evictable);
+        self.key().filter(|_| is_evictable)
+    }
+
+    pub(crate) fn refusal(&self) -> Option<&Fault> {
+        match self {
+            Self::Forbidden(fault) => Some(fault),
+            Self::Unused | Self::Kept { .. } => None,
+        }
+    }
+}
+
+/// What a wrapped script does with the entries of its token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// Is denied by another holder's, and enters a grant.
+    Take,
+    /// Enters a successful extension.
+    Keep,
+    /// Removes them.
+    Drop,
+}
+
+impl Action {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Take => "take",
+            Self::Keep => "keep",
+            Self::Drop => "drop",
+        }
+    }
+}
+
+/// The text of `script`, wrapped so that it keeps the ledger.
+pub(crate) fn wrap(script: Script) -> &'static str {
+    const SOURCE: &str = include_str!("lua/ledger.lua");
+    const WRAPPER: &Compact<{ SOURCE.len() }> = &Compact::new(SOURCE);
+    static TEXTS: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let wrap = |script: &Script| {
+            let (once, call) = split(script.text());
+            // An empty line would end the part that runs once.
+            let once = if once.is_empty() { ";" } else { once };
+            (WRAPPER.as_str().replace("LOCK_ONCE", once)).replace("LOCK_CALL", call.trim_end())
+        };
+        Script::ALL.iter().map(wrap).collect()
+    });
+    &TEXTS[script as usize]
+}
+
+/// Makes `call`, a lock's command for `keys`, keep the `ledger` too. Its reply stays the same.
+pub(crate) fn record(call: &Cmd, keys: &Keys, action: Action, ledger: &[u8]) -> Cmd {
+    let call = Vec::from_iter(words(call));
+    let is_text = |script: &&Script| script.text().as_bytes() == call[1];
+    let (script, script_keys, arguments) = match call[..] {
+        [b"SET", key, token, b"NX", b"PX", ttl] => (Script::Acquire, &[key][..], &[token, ttl][..]),
+        _ => {
+            let count = str::from_utf8(call[2]).ok().and_then(|it| it.parse().ok());
+            let Some((script, count)) = Script::ALL.iter().find(is_text).zip(count) else {
+                unreachable!("a lock's command is a SET or one of the scripts");
+            };
+            let (script_keys, arguments) = call[3..].split_at(count);
+            (*script, script_keys, arguments)
+        }
+    };
+
+    let text = wrap(script);
+    let mut cmd = Cmd::with_capacity(call.len() + 6, text.len() + 4 * keys.bytes() + 128);
+    cmd.arg("EVAL").arg(text).arg(script_keys.len() + 1);
+    for word in script_keys.iter().chain([&ledger]).chain(arguments) {
+        cmd.write_arg(word);
+    }
+    cmd.arg(keys.len()).arg(action.as_str());
+    cmd
+}
+
+/// A call that [`Action::Keep`] enters for `ttl_ms`, whether or not its keys exist.
+pub(crate) fn relist(keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+    let mut call = Script::Relist.eval(keys.iter());
+    call.arg(token.as_str()).arg(ttl_ms);
+    call
+}
+
+/// Removes every entry of the lock `key`.
+pub(crate) fn unlist(key: &[u8], ledger: &[u8]) -> Cmd {
+    ask(&[b"HDEL", ledger, key])
+}
+
+/// Reads the ledger's ID, and creates none.
+pub(crate) fn read_id(ledger: &[u8]) -> Cmd {
+    ask(&[b"HGET", ledger, SINCE.as_bytes()])
+}
+
+/// When the ledger with this ID was created.
+pub(crate) fn created_at(id: &Value) -> Option<ServerTime> {
+    let micros: u64 = parse::text(id)?.parse().ok()?;
+    Some(ServerTime::from_millis(micros / 1_000))
+}
+
+/// Creates the ledger if it is missing, and removes some of its expired entries.
+pub(crate) fn tend(ledger: &[u8]) -> Cmd {
+    Script::Tend.eval([ledger].iter())
+}
+
+/// The reply to [`tend`].
+#[derive(Clone, Debug)]
+pub(crate) struct Tended {
+    pub(crate) id: String,
+    pub(crate) age: Duration,
+    /// Another call would probably find more expired entries.
+    pub(crate) has_more: bool,
+}
+
+impl Tended {
+    pub(crate) fn parse(reply: &Value) -> Result<Self, Fault> {
+        let parsed = || match reply.as_sequence()? {
+            [id, Value::Int(age), Value::Int(has_more)] => Some(Self {
+                id: parse::text(id)?.to_owned(),
+                age: Duration::from_millis(u64::try_from(*age).ok()?),
+                has_more: *has_more == 1,
+            }),
+            _ => None,
+        };
+        parsed().ok_or_else(|| unexpected("the ledger's script", reply))
+    }
+}
+
+/// Reads the entries of `keys`. [`parse_entries`] takes the replies.
+pub(crate) fn read_entries<'a>(keys: &'a [Key], ledger: &'a [u8]) -> impl Iterator<Item = Cmd> {
+    let entries = keys.iter().map(move |key| ask(&[b"HGET", ledger, key]));
+    [ask(&[b"TIME"])].into_iter().chain(entries)
+}
+
+/// The value that the key of a listed lock had, and the time that it had left.
+pub(crate) type Listing = (Vec<u8>, Duration);
+
+/// What the ledger lists for each key. The error is the server's reply.
+pub(crate) fn parse_entries(
+    mut replies: impl Iterator<Item = Value>,
+) -> impl Iterator<Item = Result<Option<Listing>, Value>> {
+    let time = replies.next().unwrap_or(Value::Nil);
+    let now = into_result(Some(time.clone())).ok();
+    let now = now.and_then(|time| crate::master::server_time(&time));
+
+    replies.map(move |reply| match (&reply, now) {
+        (Value::Nil, _) => Ok(None),
+        (Value::ServerError(_), _) => Err(reply),
+        (_, None) => Err(time.clone()),
+        (_, Some(now)) => Ok(listing(parse::text(&reply).unwrap_or_default(), now)),
+    })
+}
+
+/// The tokens and deadlines in one field.
+pub(crate) fn entries(text: &str) -> impl Iterator<Item = (&str, ServerTime)> {
+    text.split(' ').filter_map(|entry| {
+        let (token, deadline) = entry.rsplit_once(':')?;
+        Some((token, ServerTime::from_millis(deadline.parse().ok()?)))
+    })
+}
+
+fn listing(text: &str, now: ServerTime) -> Option<Listing> {
+    let mut readers = Readers::default();
+    for (token, deadline) in entries(text).filter(|(_, deadline)| *deadline > now) {
+        if !Token::from_text(token).is_shared() {
+            return Some((token.into(), now.until(deadline)));
+        }
+        readers.join(token, deadline);
+    }
+    Some((readers.to_string().into(), now.until(readers.expiry()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_is_the_value_that_the_evicted_key_had() {
+        let [one, two] = [1, 2].map(|byte| Token::from_random_bytes([byte; 16]).shared());
+        let readers = format!(" {one}:900 {two}:1500");
+        let listed_reader = format!("quorumlock:shared {two}:1500");
+
+        for (text, expected) in [
+            (" a:b:1200", Some(("a:b", 200))),
+            (" a:1000", None),
+            (" a:900 b:1300", Some(("b", 300))),
+            (&readers, Some((&listed_reader, 500))),
+            ("1800000000000000", None),
+        ] {
+            let expected = expected.map(|(value, ms)| (value.into(), Duration::from_millis(ms)));
+            let listed = listing(text, ServerTime::from_millis(1_000));
+            assert_eq!(listed, expected, "{text}");
+        }
+    }
+
+    /// `merge.rs` divides a script at its first empty line.
+    #[test]
+    fn a_wrapped_script_runs_once_per_batch_what_it_did_before() {
+        for script in [Script::Acquire, Script::Readers] {
+            let (once, call) = split(wrap(script));
+            assert!(once.contains(split(script.text()).0) && !once.contains("ARGV[1]"));
+            assert!(call.starts_with("local function lock_script"), "{call}");
+        }
+    }
+}
