@@ -149,15 +149,11 @@ pub(super) fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Starts every refusal of a pooler.
-pub(super) const POOLER_REMEDY: &str =
-    "give the locks a direct URL of the server; other queries can keep the pooler";
-
 pub(super) fn pooled(evidence: &str) -> Fault {
     let detail = format!(
-        "{POOLER_REMEDY}. It does not forward the startup options that prove a session is ours \
-         alone, so session mode cannot be told from transaction mode, where two clients could hold \
-         one lock: {evidence}"
+        "give the locks a direct URL of the server; other queries can keep the pooler. \
+         It does not forward the startup options that prove a session is ours alone, so session mode \
+         cannot be told from transaction mode, where two clients could hold one lock: {evidence}"
     );
     Fault::with_detail(FaultKind::Pooled, detail)
 }

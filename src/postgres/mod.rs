@@ -36,9 +36,8 @@
 //! Names map to the same numbers as in sqlx's `PgAdvisoryLock`. [`Key::number`] returns the number
 //! for other clients to pass to `pg_advisory_lock`.
 //!
-//! Connect directly: behind a pooler in transaction mode, two clients can hold one lock, and not
-//! every such pooler is detected. [`barriers`] makes a repeated or stale write harmless, with either
-//! kind of lock.
+//! Connect directly: a pooler is refused, since in transaction mode two clients could hold one lock.
+//! [`barriers`] makes a repeated or stale write harmless, with either kind of lock.
 
 // The layers, from the top. A file imports only its own layer and lower ones.
 // - The API: `handle`, `request`, `periods`, `transaction` and `barriers`, with `front_ends` and

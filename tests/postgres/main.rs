@@ -10,6 +10,7 @@
 
 mod barriers;
 mod cancelled_statement;
+mod checks;
 mod closing;
 mod failover;
 mod faulty_functions;
@@ -38,6 +39,7 @@ mod rotation;
 mod shared_answers;
 #[cfg(feature = "tls")]
 mod sslmode;
+mod stamps;
 mod standby;
 mod steady;
 #[path = "../support/mod.rs"]

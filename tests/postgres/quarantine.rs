@@ -65,15 +65,15 @@ async fn the_default_quarantine_lasts_thirty_seconds() {
 async fn a_promotion_is_dated_by_the_best_evidence_that_the_role_sees() {
     let database = disguise(PROMOTED);
     let checkpointer = ("checkpointer", "2 hours");
-    for (processes, minutes) in [
+    for (processes, seconds) in [
         // The WAL writer started with the promotion.
-        (&[checkpointer, ("walwriter", "10 minutes")][..], 50),
+        (&[checkpointer, ("walwriter", "10 minutes")][..], 50 * 60),
         // It has not started yet, so the promotion is happening now.
-        (&[checkpointer], 60),
-        // The role sees no process, and goes by the last commit.
-        (&[], 40),
+        (&[checkpointer], 60 * 60),
+        // The role sees no process, and goes by the last commit, which a lease may follow by a second.
+        (&[], 40 * 60 + 1),
     ] {
-        assert_quarantine(&database, "1h", processes, secs(minutes * 60)).await;
+        assert_quarantine(&database, "1h", processes, secs(seconds)).await;
     }
 }
 

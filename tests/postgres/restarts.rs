@@ -1,10 +1,15 @@
 //! A restarted server is quarantined until earlier holders must have noticed their loss.
 #![expect(clippy::panic, reason = "another answer fails the test")]
 
+use crate::promotion::{
+    LONGER_THAN_QUARANTINE, ROLES, assert_no_overlap, assert_no_quarantine, connect_relayed,
+    primary,
+};
+use crate::support::{eventually, secs};
 use crate::{client, ms};
 use quorumlock::postgres::Locks;
 use quorumlock::{Answer, FaultKind};
-use quorumlock_masters::{Postgres, PostgresBuilder, Stopwatch};
+use quorumlock_masters::{Postgres, PostgresBuilder, Rule, Stopwatch};
 
 /// The maximum TTL, in seconds.
 pub(crate) const MAX_TTL_SECS: u64 = 3;
@@ -100,11 +105,54 @@ async fn a_server_that_recovers_from_a_crashed_session_does_not_either() {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
+async fn a_plain_role_notices_a_crash_recovery() {
+    let server = primary().await;
+    tokio::time::sleep(secs(LONGER_THAN_QUARANTINE)).await;
+    let (relay, locks) = connect_relayed("app", &server).await;
+    let first = locks.lock("job").acquire().await.unwrap();
+    let pid = locks.holders("job").await.unwrap()[0].pid();
+
+    relay.both(Rule::Hold);
+    crate::signal("-KILL", &pid.to_string());
+    let has_recovered = || {
+        let answer = server.sql("SELECT pg_last_wal_replay_lsn() IS NOT NULL");
+        answer.is_ok_and(|answer| answer == "t")
+    };
+    assert!(eventually(secs(30), has_recovered).await);
+
+    assert_no_overlap(&first, "app", &server).await;
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_reset_of_statistics_is_not_taken_for_a_crash() {
+    let server = primary().await;
+    let archiver = "SELECT pg_stat_reset(), pg_stat_reset_shared('archiver')";
+    let both = format!("{archiver}, pg_stat_reset_shared('bgwriter')");
+
+    // The server has never recovered before the first reset, and has before the second.
+    for reset in [&both, archiver] {
+        tokio::time::sleep(secs(LONGER_THAN_QUARANTINE)).await;
+        server.sql(reset).unwrap();
+        let is_reset =
+            "SELECT stats_reset > pg_postmaster_start_time() + '3 s' FROM pg_stat_archiver";
+        crate::standby::reaches(&server, is_reset, "t").await;
+
+        for role in ROLES {
+            assert_no_quarantine(role, &server).await;
+        }
+        server.restart();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_server_whose_data_are_new_gives_locks_at_once() {
     // The cached data directory is younger than this, but one that was dated 1970 would be older.
     let ages = Postgres::builder().setting("quorumlock.longest_ttl", "10 years");
     let server = ages.start().unwrap();
-    let locks = Locks::connect(server.url()).await.unwrap();
-    let guard = locks.lock("job").try_acquire().await.unwrap();
-    guard.release().await.unwrap();
+    server.sql("CREATE USER app").unwrap();
+    for role in ["postgres", "app"] {
+        assert_no_quarantine(role, &server).await;
+    }
 }

@@ -1,4 +1,4 @@
-"""What the package tells the PostgreSQL client about nesting, and what it hears about poolers."""
+"""What the package tells the PostgreSQL client about nesting, and what it hears about the server."""
 
 import asyncio
 import threading
@@ -116,14 +116,13 @@ def test_tasks_that_reuse_an_address_are_different_callers(database, key):
         assert len(asyncio.run(main())) == 100
 
 
-def test_pooler_that_repeats_startup_options_is_logged_once(database, key, caplog):
-    # The client's first query calls this function, which repeats an option as such a pooler does.
+def test_check_that_the_server_refuses_is_logged_once(database, key, caplog):
     with psycopg.connect(database) as connection:
         connection.execute(
-            "CREATE SCHEMA pooler;"
-            "CREATE FUNCTION pooler.pg_control_system(OUT system_identifier bigint) LANGUAGE sql AS"
-            " 'SET client_min_messages = warning; SELECT 0::bigint'"
+            "CREATE SCHEMA refusing;"
+            "CREATE FUNCTION refusing.pg_last_wal_receive_lsn() RETURNS pg_lsn LANGUAGE plpgsql AS"
+            " 'BEGIN RAISE feature_not_supported; END'"
         )
-    with Redlock(f"{database}&options=-csearch_path%3Dpooler%2Cpg_catalog") as redlock:
+    with Redlock(f"{database}&options=-csearch_path%3Drefusing%2Cpg_catalog") as redlock:
         with redlock.lock(key), redlock.lock(f"{key}/inner"):
-            assert caplog.text.count("is a connection pooler") == 1
+            assert caplog.text.count("starts no quarantine") == 1

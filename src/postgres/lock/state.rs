@@ -1,8 +1,8 @@
 //! The state of one held lock, with its watchdog and release tasks.
 //!
-//! The server keeps a silent session for one TTL. A successful ping therefore extends the lease as
-//! a quorum does on Redis, and the same [`Hold`] state machine decides when to ping and when the
-//! lock is lost.
+//! The server keeps a silent session for one TTL. A successful ping, with a recent stamp, therefore
+//! extends the lease as a quorum does on Redis. The same [`Hold`] state machine decides when to ping
+//! and when the lock is lost.
 
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
@@ -176,8 +176,14 @@ impl LockState {
 
     /// Needs no timeout: the watchdog or the release closes an unresponsive session.
     async fn extend(self: Arc<Self>) {
-        let valid_until = self.lease.valid_until(clock::now());
-        let fault = self.session.ping().await.err();
+        let (session, sent) = (&self.session, clock::now());
+        let valid_until = self.lease.valid_until(sent);
+        // After a release, the session may be another lock's.
+        let stamp = self
+            .pool
+            .stamp(session, sent, self.lease.ttl(), || self.is_held());
+        let fault = tokio::try_join!(biased; session.ping(), stamp).err();
+
         let outcome = match fault {
             None => ExtendOutcome::Extended { valid_until },
             Some(_) => ExtendOutcome::Unsure,

@@ -13,7 +13,8 @@ use super::key::LockId;
 use super::limit::callers::{Callers, Nesting};
 use super::limit::{Limit, Slot};
 use super::session::connect::Connector;
-use super::session::{Holder, Path, RESPONSE_TIMEOUT, Session};
+use super::session::stamp::Stamps;
+use super::session::{Holder, RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::names::Resources;
 use crate::error::{Error, ErrorKind};
@@ -84,6 +85,7 @@ pub(super) struct Pool {
     latest_stall: Mutex<Option<Fault>>,
     health: Mutex<MasterHealth>,
     connector: Arc<Connector>,
+    stamps: Stamps,
     /// Idle sessions with the time of their last use, oldest first.
     idle: Mutex<Vec<(Moment, Arc<Session>)>>,
     /// Requests join while `idle` is locked and empty, so none waits beside an idle session.
@@ -117,6 +119,7 @@ impl Pool {
             registry: Registry::default(),
             callers: Callers::new(),
             connector: Arc::new(connector),
+            stamps: Stamps::default(),
             limit: Limit::new(limit.unwrap_or(INITIAL_LIMIT)),
             has_explicit_limit: limit.is_some(),
             has_exceeded_limit: AtomicBool::new(false),
@@ -290,13 +293,7 @@ impl Pool {
             self.limit
                 .set_default(session.max_connections, session.unreserved_connections);
         }
-        if session.path == Path::Pooled {
-            self.telemetry.notice(format!(
-                "{} is a connection pooler: unless it is in session mode, two clients can hold one \
-                 lock, and transaction mode is not always detected; prefer a direct connection",
-                self.address
-            ));
-        }
+        self.report_refusals();
 
         *lock(&session.slot) = Some(slot);
         self.knows_primary.store(true, Ordering::Relaxed);
@@ -311,6 +308,42 @@ impl Pool {
             }
         });
         Arc::new(session)
+    }
+
+    fn report_refusals(&self) {
+        for notice in self.connector.checks.notices(&self.address) {
+            self.telemetry.notice(notice);
+        }
+    }
+
+    /// Completes once a stamp covers a lease of `ttl` that counts from `since`.
+    ///
+    /// That can mean a wait for another session, after which `session` is used only if it `is_ours`.
+    pub(super) async fn stamp(
+        &self,
+        session: &Session,
+        since: Moment,
+        ttl: Duration,
+        is_ours: impl Fn() -> bool,
+    ) -> Result<(), Fault> {
+        if !session.needs_stamps || self.stamps.covers(since) {
+            return Ok(());
+        }
+
+        // Boxed to keep the futures of an uncontended lock small.
+        Box::pin(async {
+            let Some(claim) = self.stamps.claim(since, ttl).await else {
+                return Ok(());
+            };
+            if !is_ours() {
+                return Err(Fault::new(FaultKind::ConnectionLost));
+            }
+
+            let result = claim.send(session, &self.connector.checks).await;
+            self.report_refusals();
+            result
+        })
+        .await
     }
 
     /// Passes on a session that holds no lock, keeps it for reuse, or closes it.

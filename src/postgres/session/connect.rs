@@ -1,8 +1,8 @@
 //! Opens sessions, and refuses servers on which a session lock would be unsafe.
 
-use super::pooler::{self, Verdict};
+use super::checks::{Check, Checks, is_refusal};
 use super::quarantine::{History, Quarantine, WalWriter};
-use super::recovery::RecoveryQuery;
+use super::recovery::{self, RecoveryQuery};
 use super::{Path, RESPONSE_TIMEOUT, Session};
 use crate::config::Credentials;
 use crate::master::{Fault, FaultKind};
@@ -19,7 +19,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OnceCell;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, FromSqlOwned};
@@ -42,7 +41,7 @@ const DISABLE_TIMEOUTS: &str = "SELECT bool_or(name = 'client_min_messages' AND 
     FROM pg_catalog.pg_settings \
     WHERE name IN ('client_min_messages', 'idle_session_timeout', 'transaction_timeout')";
 
-/// Makes the server notice a waiter that has disconnected. Fails on some platforms.
+/// Makes the server notice a waiter that has disconnected.
 const CHECK_CLIENT: &str = "SELECT set_config(name, '1s', false) \
     FROM pg_catalog.pg_settings WHERE name = 'client_connection_check_interval'";
 
@@ -65,9 +64,7 @@ pub(crate) struct Connector {
     pub(crate) worker: Worker,
     pub(crate) quarantine: Quarantine,
     pub(crate) recovery: RecoveryQuery,
-    /// The verdict on a pooler, once a session has come through one. It is final, because a second
-    /// probe could pass by chance.
-    pub(crate) pooler: OnceCell<Verdict>,
+    pub(crate) checks: Checks,
 }
 
 impl Connector {
@@ -130,15 +127,6 @@ impl Connector {
         let nonce = uuid::Uuid::new_v4().simple().to_string();
         let mut session = self.log_in(target, credentials, &nonce).await?;
         with_timeout(RESPONSE_TIMEOUT, self.prepare(&mut session, &nonce)).await?;
-
-        // No session reaches a request before the verdict, so none sends a lock or an unlock.
-        if session.path == Path::Pooled {
-            let second = self.log_in(session.target.clone(), credentials, &nonce);
-            let probe = || pooler::probe(&session, second);
-            if let Verdict::TransactionMode(fault) = self.pooler.get_or_try_init(probe).await? {
-                return Err(fault.clone());
-            }
-        }
         Ok(session)
     }
 
@@ -244,34 +232,36 @@ impl Connector {
         let local = session.socket.local_addr().map_err(from_io)?.as_socket();
         let seen = column::<Option<_>>(&row, "client_ip")?.zip(column(&row, "client_port")?);
         session.path = path(local, seen);
+        session.needs_stamps = column(&row, "allows_standbys")? && !session.max_ttl.is_zero();
 
         // These share one round trip.
-        let (quarantined_until, role, database, has_plpgsql, prepared, _optional, has_own_options) = tokio::join!(
+        let (quarantined_until, role, database, has_plpgsql, prepared, watched, has_own_options) = tokio::join!(
             biased;
             self.end_of_quarantine(session, &row),
-            optional(session, ROLE_LIMIT, column(&row, "shows_roles")?),
-            optional(session, DATABASE_LIMIT, column(&row, "shows_databases")?),
-            optional(session, HAS_PLPGSQL, column(&row, "knows_plpgsql")?),
+            self.optional(session, Check::RoleLimit, ROLE_LIMIT, column(&row, "shows_roles")?),
+            self.optional(session, Check::DatabaseLimit, DATABASE_LIMIT, column(&row, "shows_databases")?),
+            self.optional(session, Check::Plpgsql, HAS_PLPGSQL, column(&row, "knows_plpgsql")?),
             session.prepare(),
-            session.client.batch_execute(CHECK_CLIENT),
+            watch_client(session),
             session.client.query_typed_one(DISABLE_TIMEOUTS, &[]),
         );
+
+        // This comes first, since a pooler can make the other statements fail.
+        let has_own_options = has_own_options.and_then(|row| row.try_get::<_, bool>(0));
+        if !has_own_options.map_err(from_postgres)? {
+            return Err(pooled("the options were repeated with SET"));
+        }
         session.quarantined_until = quarantined_until?;
 
         let server: i32 = column(&row, "max_connections")?;
         // No limit is stored as -1.
-        let limits = [Some(server), role, database].into_iter().flatten();
+        let limits = [Some(server), role?, database?].into_iter().flatten();
         session.max_connections = limits.flat_map(usize::try_from).min().unwrap_or(0);
         let unreserved: i32 = column(&row, "unreserved_connections")?;
         session.unreserved_connections = usize::try_from(unreserved).unwrap_or(0);
-        session.has_plpgsql = has_plpgsql == Some(true);
+        session.has_plpgsql = has_plpgsql? == Some(true);
         session.prepared = prepared?;
-
-        let has_own_options = has_own_options.and_then(|row| row.try_get::<_, bool>(0));
-        if !has_own_options.map_err(from_postgres)? {
-            session.path = Path::Pooled;
-        }
-        Ok(())
+        watched
     }
 
     /// Completes the history in `identity`, the row of `identify.sql`, and judges it.
@@ -280,31 +270,60 @@ impl Connector {
         let identified = clock::now();
 
         let started = column(identity, "started")?;
-        let recovery = self.recovery.read(session, started).await?;
+        let shows_processes: bool = column(identity, "shows_processes")?;
         let wal_writer = match column(identity, "wal_writer")? {
             Some(date) => WalWriter::Started(date),
-            None if column(identity, "shows_processes")? => WalWriter::NotStarted,
+            None if shows_processes => WalWriter::NotStarted,
             None => WalWriter::Hidden,
         };
+
+        // With the processes in view, `started` includes a crash recovery.
+        let needs_statistics = !shows_processes && !session.max_ttl.is_zero();
+        let statistics = recovery::statistics_reset(column(identity, "version")?);
+        let (recovery, statistics_reset) = tokio::try_join!(
+            biased;
+            self.recovery.read(session, &self.checks, started),
+            self.optional(session, Check::Crash, &statistics, needs_statistics),
+        )?;
 
         let history = History {
             now: column(identity, "now")?,
             created: column::<i64>(identity, "created_secs")? * 1_000,
             started,
+            statistics_reset,
             wal_writer,
             recovery,
         };
         Ok(self.quarantine.end(&history, session.max_ttl, identified))
     }
+
+    /// Reads a value that a hardened server may deny, in a statement of its own.
+    async fn optional<T: FromSqlOwned>(
+        &self,
+        session: &Session,
+        check: Check,
+        sql: &str,
+        is_wanted: bool,
+    ) -> Result<Option<T>, Fault> {
+        if !is_wanted {
+            return Ok(None);
+        }
+
+        let query = async {
+            let rows = session.client.query_typed(sql, &[]).await?;
+            rows.first().map_or(Ok(None), |row| row.try_get(0))
+        };
+        Ok(self.checks.run(check, query).await?.flatten())
+    }
 }
 
-/// Reads a value that a hardened server may deny, in a statement of its own.
-async fn optional<T: FromSqlOwned>(session: &Session, sql: &str, is_available: bool) -> Option<T> {
-    if !is_available {
-        return None;
+/// Sends [`CHECK_CLIENT`]. A platform that does not support it calls the value invalid.
+async fn watch_client(session: &Session) -> Result<(), Fault> {
+    match session.client.batch_execute(CHECK_CLIENT).await {
+        Err(error) if error.code() == Some(&SqlState::INVALID_PARAMETER_VALUE) => Ok(()),
+        Err(error) if is_refusal(&error) => Ok(()),
+        result => result.map_err(from_postgres),
     }
-    let rows = session.client.query_typed(sql, &[]).await.ok()?;
-    rows.first()?.try_get(0).ok()
 }
 
 fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, Fault> {

@@ -11,6 +11,7 @@ SELECT current_setting('server_version_num')::int4 AS version,
        has_any_column_privilege('pg_catalog.pg_roles', 'SELECT') AS shows_roles,
        has_any_column_privilege('pg_catalog.pg_database', 'SELECT') AS shows_databases,
        to_regproc('pg_catalog.plpgsql_call_handler') IS NOT NULL AS knows_plpgsql,
+       current_setting('wal_level') <> 'minimal' AS allows_standbys,
        -- The upper half of the system identifier is the time of initdb.
        system_identifier >> 32 AS created_secs,
        -- The other times are in milliseconds.

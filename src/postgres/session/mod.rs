@@ -3,11 +3,12 @@
 //! A task on the background thread performs the I/O; the methods here only queue a request and
 //! await its response. A session holds at most one lock, and closing it releases that lock.
 
+pub(super) mod checks;
 pub(super) mod connect;
-mod pooler;
 pub(super) mod primary;
 pub(super) mod quarantine;
 pub(super) mod recovery;
+pub(super) mod stamp;
 
 use super::fault::from_postgres;
 use super::key::{LABEL_PREFIX, LockId, ServerKey};
@@ -58,6 +59,8 @@ pub(super) struct Session {
     /// The server's `quorumlock.longest_ttl`; zero means no limit.
     pub(super) max_ttl: Duration,
     pub(super) quarantined_until: Moment,
+    /// The server can have a standby, and the quarantine is on.
+    pub(super) needs_stamps: bool,
     /// The lowest of the connection limits of the server, the database and the role.
     pub(super) max_connections: usize,
     /// The server's limit without the connections that it reserves for administrators.
@@ -87,8 +90,6 @@ pub(super) enum Path {
     Direct,
     /// Through a proxy or NAT, so the server's TCP timeouts may not apply to our connection.
     Proxied,
-    /// Through a pooler that repeats startup options with `SET`, which is a proxy too.
-    Pooled,
 }
 
 /// A session that holds a lock, as the server reports it.
@@ -154,6 +155,7 @@ impl Session {
             path: Path::Proxied,
             max_ttl: Duration::ZERO,
             quarantined_until: Moment::MAX,
+            needs_stamps: true,
             max_connections: 0,
             unreserved_connections: 0,
             has_plpgsql: false,
@@ -208,7 +210,7 @@ impl Session {
         match self.path {
             Path::UnixSocket => true,
             Path::Direct => lock(&self.tcp_timeouts).1,
-            Path::Proxied | Path::Pooled => false,
+            Path::Proxied => false,
         }
     }
 

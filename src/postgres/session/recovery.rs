@@ -1,40 +1,59 @@
-//! Asks a server what it has replayed, which reveals that it is a promoted standby.
+//! Asks a server what it has replayed, which reveals a promotion or a crash recovery.
 //!
-//! Aurora and hardened servers refuse these functions, and log each call. So a handle asks no more
-//! after a refusal. Until it has had a first reply, simultaneous logins to one server share that query.
+//! Aurora and hardened servers refuse these functions, and log each call. So until a handle has had a
+//! first reply, its simultaneous logins to one server share the query about a promotion.
 //! Later ones do not, since one slow connection would then delay the others.
 
 use super::Session;
+use super::checks::{Check, Checks};
 use super::quarantine::{Date, Recovery};
 use crate::master::Fault;
-use crate::postgres::fault::from_postgres;
 use crate::sys::lock;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::OnceCell;
 
 const QUERY: &str = "SELECT pg_last_wal_receive_lsn() IS NOT NULL, \
     (1000 * extract(epoch FROM pg_last_xact_replay_timestamp()))::int8";
 
-/// The classes of errors that may pass: lack of resources, and a cancellation or shutdown.
-const PASSING: [&str; 2] = ["53", "57"];
+/// The query for the time at which a recovery discarded the statistics, on a server of this `version`.
+///
+/// An administrator can reset them too, so they count only if two kinds are new, and the server has been
+/// in recovery. Before version 15, that also saves most logins a wait for the statistics collector.
+pub(super) fn statistics_reset(version: i32) -> String {
+    // The prefetcher's statistics begin with a recovery, so that its duration counts towards the quarantine.
+    let other_kind = match version >= 150_000 {
+        true => "(SELECT stats_reset FROM pg_stat_get_recovery_prefetch())",
+        false => "pg_stat_get_bgwriter_stat_reset_time()",
+    };
+    format!(
+        "SELECT (1000 * extract(epoch FROM least(stats_reset, {other_kind})))::int8 \
+         FROM pg_stat_get_archiver() WHERE pg_last_wal_replay_lsn() IS NOT NULL"
+    )
+}
 
 #[derive(Default)]
 pub(crate) struct RecoveryQuery {
-    /// Whether the first reply was a refusal.
-    is_refused: OnceLock<bool>,
+    has_reply: AtomicBool,
     /// The query in progress, with the start time of the server that it was sent to.
     pending: Mutex<(Date, Weak<OnceCell<Recovery>>)>,
 }
 
 impl RecoveryQuery {
     /// Reads the recovery of the primary that started at `started`.
-    pub(super) async fn read(&self, session: &Session, started: Date) -> Result<Recovery, Fault> {
-        if self.is_refused.get().is_some() {
-            return self.ask(session).await;
+    pub(super) async fn read(
+        &self,
+        session: &Session,
+        checks: &Checks,
+        started: Date,
+    ) -> Result<Recovery, Fault> {
+        let ask = || self.ask(session, checks);
+        if self.has_reply.load(Ordering::Relaxed) {
+            return ask().await;
         }
 
         let answer = self.shared_answer(started);
-        answer.get_or_try_init(|| self.ask(session)).await.copied()
+        answer.get_or_try_init(ask).await.copied()
     }
 
     fn shared_answer(&self, started: Date) -> Arc<OnceCell<Recovery>> {
@@ -45,26 +64,16 @@ impl RecoveryQuery {
         answer
     }
 
-    async fn ask(&self, session: &Session) -> Result<Recovery, Fault> {
-        if self.is_refused.get() == Some(&true) {
-            return Ok(Recovery::default());
-        }
-
-        let reply = match session.client.query_typed_one(QUERY, &[]).await {
-            Ok(row) => Some(Recovery {
-                has_streamed: row.try_get(0).map_err(from_postgres)?,
-                last_commit: row.try_get(1).map_err(from_postgres)?,
-            }),
-            Err(error) if is_refusal(&error) => None,
-            // Going on without the answer would skip a quarantine.
-            Err(error) => return Err(from_postgres(error)),
+    async fn ask(&self, session: &Session, checks: &Checks) -> Result<Recovery, Fault> {
+        let query = async {
+            let row = session.client.query_typed_one(QUERY, &[]).await?;
+            Ok(Recovery {
+                has_streamed: row.try_get(0)?,
+                last_commit: row.try_get(1)?,
+            })
         };
-        self.is_refused.get_or_init(|| reply.is_none());
+        let reply = checks.run(Check::Promotion, query).await?;
+        self.has_reply.store(true, Ordering::Relaxed);
         Ok(reply.unwrap_or_default())
     }
-}
-
-fn is_refusal(error: &tokio_postgres::Error) -> bool {
-    let may_pass = |code: &str| PASSING.iter().any(|class| code.starts_with(class));
-    error.code().is_some_and(|code| !may_pass(code.code()))
 }

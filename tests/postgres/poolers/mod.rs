@@ -6,14 +6,11 @@ mod stand_in;
 use crate::pool::hold;
 use crate::standby::LOCKS;
 use crate::support::completes;
+use futures_util::future::join_all;
 use quorumlock::postgres::Locks;
 use quorumlock_masters::Postgres;
 use stand_in::Mode;
 use tokio::task::JoinSet;
-
-/// The probe's unlock in the server's log. That of a lock is a prepared statement.
-const PROBE: &str = "statement: /*NO LOAD BALANCE*/ WITH on_primary AS (SELECT 1 FOR SHARE) \
-    SELECT pg_advisory_unlock(";
 
 fn logging_server() -> Postgres {
     let server = Postgres::builder().setting("log_statement", "all");
@@ -22,31 +19,54 @@ fn logging_server() -> Postgres {
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_pooler_that_repeats_our_options_is_refused_in_transaction_mode() {
+async fn a_pooler_that_repeats_our_options_is_refused_in_every_mode() {
     let server = logging_server();
-    for (mode, evidence) in [
-        (Mode::LastUsed, "two connections got the same lock"),
-        (Mode::InTurn, "could not release its own lock"),
-    ] {
+    for mode in [Mode::Session, Mode::LastUsed, Mode::InTurn] {
         let url = stand_in::start(server.address(), mode, 4).await;
         let error = Locks::connect(url).await.unwrap_err();
-        assert!(error.is_bad_configuration(), "{error}");
-        let message = error.to_string();
-        assert!(message.contains("behind a connection pooler"), "{message}");
-        assert!(message.contains(evidence), "{message}");
-
-        // The pooler's backends outlive the probe. Only one that it cannot reach again keeps its key.
-        if matches!(mode, Mode::LastUsed) {
-            assert_eq!(server.sql(LOCKS).unwrap(), "0");
-        }
+        assert!(error.is_bad_configuration(), "{mode:?}: {error}");
+        let remedy = "behind a connection pooler (give the locks a direct URL";
+        assert!(error.to_string().contains(remedy), "{mode:?}: {error}");
     }
-    assert!(!server.log().contains("pg_advisory_unlock_all"));
+    assert_no_lock_was_requested(&server);
 }
 
-/// The handle is built while the server is silent, so the first locks arrive before the verdict.
+/// The clients keep the pooler busy, so each statement may reach any backend.
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn no_lock_is_requested_before_the_probes_verdict() {
+async fn a_busy_pooler_admits_no_handle_and_keeps_no_lock() {
+    let server = logging_server();
+    let url = stand_in::start(server.address(), Mode::LastUsed, 4).await;
+
+    let client = async |_| {
+        let mut admitted = 0;
+        for _ in 0..15 {
+            // A login that times out under this load leaves the refusal to the lock.
+            let lock = async { Locks::connect(&url).await?.lock(1).acquire().await };
+            let result = completes(lock).await;
+            admitted += usize::from(!result.is_err_and(|error| error.is_bad_configuration()));
+        }
+        admitted
+    };
+    let admitted: usize = join_all((0..10).map(client)).await.iter().sum();
+
+    assert_eq!((admitted, server.sql(LOCKS).unwrap().as_str()), (0, "0"));
+    assert_no_lock_was_requested(&server);
+}
+
+/// An unlock counts too, since it could free the lock of another client of the pooler.
+#[track_caller]
+fn assert_no_lock_was_requested(server: &Postgres) {
+    let log = server.log();
+    let is_run = |line: &&str| line.contains("LOG:  statement") || line.contains("LOG:  execute");
+    let mut statements = log.lines().filter(is_run);
+    assert_eq!(statements.find(|line| line.contains("_advisory_")), None);
+}
+
+/// The handle is built while the server is silent, so the first locks arrive before the refusal.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn no_lock_is_requested_before_a_pooler_is_refused() {
     let server = logging_server();
     let url = stand_in::start(server.address(), Mode::LastUsed, 1).await;
     server.pause();
@@ -57,62 +77,13 @@ async fn no_lock_is_requested_before_the_probes_verdict() {
     for result in completes(requests.join_all()).await {
         assert!(result.unwrap_err().is_bad_configuration());
     }
-    let log = server.log();
-    assert!(!log.contains("CASE WHEN pg_try_advisory_lock"), "{log}");
-    assert!(!log.contains("pg_advisory_unlock_all"), "{log}");
+    assert_no_lock_was_requested(&server);
 }
 
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn such_a_pooler_works_in_session_mode_after_one_probe_and_one_warning() {
-    let server = logging_server();
-    let url = stand_in::start(server.address(), Mode::Session, 6).await;
-    let locks = Locks::connect(url).await.unwrap();
-    let _guards = hold(&locks, 4).await;
-    assert!(locks.lock(0).try_acquire().await.unwrap_err().is_held());
-
-    let notices = locks.take_notices();
-    assert_eq!(notices.len(), 1, "{notices:?}");
-    assert!(notices[0].contains("transaction mode"), "{notices:?}");
-    assert_eq!(server.log().matches(PROBE).count(), 1);
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_session_pool_too_small_for_the_probe_still_gives_locks() {
+async fn direct_sessions_are_not_taken_for_pooled_ones() {
     let server = Postgres::start();
-    let url = stand_in::start(server.address(), Mode::Session, 1).await;
-    let locks = Locks::connect(url).await.unwrap();
-    let _guard = locks.lock("job").try_acquire().await.unwrap();
-}
-
-/// The second connection's try runs only when the first backend has gone, and so gets the lock.
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn a_session_that_ends_during_the_probe_is_no_evidence() {
-    let server = Postgres::start();
-    let shadow = "CREATE SCHEMA fault; CREATE TABLE fault.tries (pid int); \
-        CREATE FUNCTION fault.pg_try_advisory_lock(key int8) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN \
-            INSERT INTO fault.tries VALUES (pg_backend_pid()); \
-            IF (SELECT count(*) FROM fault.tries) = 2 THEN \
-                PERFORM pg_terminate_backend(pid) FROM fault.tries WHERE pid <> pg_backend_pid(); \
-                PERFORM pg_advisory_lock(key); \
-                RETURN true; \
-            END IF; \
-            RETURN pg_catalog.pg_try_advisory_lock(key); \
-        END $$; \
-        ALTER ROLE postgres SET search_path = fault, pg_catalog";
-    server.sql(shadow).unwrap();
-
-    let url = stand_in::start(server.address(), Mode::Session, 4).await;
-    let locks = Locks::connect(url).await.unwrap();
-    let _guard = completes(locks.lock("job").acquire()).await.unwrap();
-}
-
-#[tokio::test]
-#[ignore = "needs postgres"]
-async fn direct_sessions_are_not_probed() {
-    let server = logging_server();
     // Startup options override these, and a proxy that only forwards bytes keeps them intact.
     let defaults = "ALTER ROLE postgres SET client_min_messages = warning";
     server.sql(defaults).unwrap();
@@ -122,7 +93,6 @@ async fn direct_sessions_are_not_probed() {
         hold(&locks, 2).await;
         assert!(locks.take_notices().is_empty());
     }
-    assert!(!server.log().contains(PROBE));
 }
 
 /// The refusal has a code of the pooler's own, and is not the cause of the failure.

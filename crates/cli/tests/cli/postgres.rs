@@ -314,7 +314,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream) {
 
 #[test]
 #[ignore = "needs postgres"]
-fn a_pooler_that_repeats_startup_options_is_warned_of_once() {
+fn a_pooler_that_repeats_startup_options_is_refused() {
     // The client's first query calls this function, which repeats an option as such a pooler does.
     let function = "CREATE FUNCTION pg_control_system(OUT system_identifier bigint) LANGUAGE sql \
                     AS 'SET client_min_messages = warning; SELECT 0::bigint'";
@@ -324,7 +324,22 @@ fn a_pooler_that_repeats_startup_options_is_warned_of_once() {
     let options = "options=-csearch_path%3Dpublic%2Cpg_catalog";
     let pooled = on_urls(&[format!("{}?{options}", database.url())]);
     let said = output(pooled, run("job", &["true"]));
-    let warnings = said.expect(0).err.matches("is a connection pooler");
+    let refusal = "behind a connection pooler (give the locks a direct URL";
+    assert!(said.expect(2).err.contains(refusal), "{said:?}");
+}
+
+#[test]
+#[ignore = "needs postgres"]
+fn a_check_that_the_server_refuses_is_warned_of_once() {
+    let function = "CREATE FUNCTION pg_last_wal_receive_lsn() RETURNS pg_lsn LANGUAGE plpgsql \
+                    AS 'BEGIN RAISE feature_not_supported; END'";
+    let database = Postgres::shared().database();
+    database.sql(function).unwrap();
+
+    let options = "options=-csearch_path%3Dpublic%2Cpg_catalog";
+    let refusing = on_urls(&[format!("{}?{options}", database.url())]);
+    let said = output(refusing, run("job", &["true"]));
+    let warnings = said.expect(0).err.matches("starts no quarantine");
     assert_eq!(warnings.count(), 1, "{said:?}");
 }
 

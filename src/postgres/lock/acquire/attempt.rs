@@ -205,19 +205,28 @@ impl Acquisition<'_> {
         let prepare = async { tokio::try_join!(biased; session.set_ttl(lease.ttl()), look) };
         if blocking {
             self.query(prepare).await?;
-            return Box::pin(self.wait_on_server(session)).await;
+            return Box::pin(self.wait_on_server(session, lease)).await;
         }
         let sent = clock::now();
         let pipeline = async {
-            tokio::try_join!(biased; prepare, session.try_lock(&self.key, self.request.shared))
+            let try_lock = session.try_lock(&self.key, self.request.shared);
+            tokio::try_join!(biased; prepare, try_lock, self.stamp(session, lease, sent))
         };
         Ok(match self.query(pipeline).await? {
-            (_, true) => Locked::Since(sent),
-            (_, false) => Locked::No,
+            (_, true, ()) => Locked::Since(sent),
+            (_, false, ()) => Locked::No,
         })
     }
 
-    async fn wait_on_server(&self, session: &Session) -> Result<Locked, Fault> {
+    async fn stamp(&self, session: &Session, lease: Lease, since: Moment) -> Result<(), Fault> {
+        match self.request.fenced {
+            // The commit of the token serves as one.
+            true => Ok(()),
+            false => self.pool.stamp(session, since, lease.ttl(), || true).await,
+        }
+    }
+
+    async fn wait_on_server(&self, session: &Session, lease: Lease) -> Result<Locked, Fault> {
         let within = |bounds: Bounds| bounds.clamp(self.waited()).min(self.time_left());
         let (limit, behind_readers) = (within(STATEMENT_WAIT), within(WRITER_WAIT));
         let behind_readers =
@@ -237,7 +246,9 @@ impl Acquisition<'_> {
         }
         // When the grant happened is unknown, so the lease starts with a new round trip.
         let sent = clock::now();
-        self.query(session.ping()).await?;
+        let confirm =
+            async { tokio::try_join!(biased; session.ping(), self.stamp(session, lease, sent)) };
+        self.query(confirm).await?;
         Ok(Locked::Since(sent))
     }
 

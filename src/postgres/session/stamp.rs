@@ -1,0 +1,194 @@
+//! Leaves the time of each lease in the WAL, for the quarantine of a promoted standby.
+//!
+//! An ordinary role can date a promotion only by the last commit that the standby replayed, and
+//! advisory locks commit nothing. So holders commit an empty transaction, a *stamp*. They do so whatever
+//! their own role, since the next holder's may be another.
+//!
+//! Invariants:
+//! 1. A lease counts only once the server has confirmed a stamp that was sent at most [`INTERVAL`]
+//!    before the lease began. The quarantine adds that span to the last commit.
+//! 2. A handle's locks share their stamps, so it uses about one transaction ID per [`INTERVAL`].
+
+use super::Session;
+use super::checks::{Check, Checks};
+use crate::master::Fault;
+use crate::quorum::Moment;
+use crate::sys::clock;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// Clients of different releases rely on each other's value, so it must not grow.
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+
+/// After this long, a stamp may be stuck on its connection, and another session sends one too.
+const OVERDUE: Duration = Duration::from_millis(200);
+
+/// A transaction that wrote nothing is flushed, and so streamed, only at the WAL writer's next round.
+/// The message makes the commit flush at once. It is left out where logical decoding would deliver it to
+/// consumers. `local` keeps locks available while a synchronous standby is away.
+const FLUSHED: &str = "SELECT pg_current_xact_id(), set_config('synchronous_commit', 'local', true), \
+    CASE WHEN current_setting('wal_level') <> 'logical' \
+    THEN pg_logical_emit_message(true, 'quorumlock', '') END";
+
+const UNFLUSHED: &str = "SELECT pg_current_xact_id()";
+
+/// When a handle's latest stamps were sent.
+#[derive(Clone, Copy, Default)]
+struct Latest {
+    confirmed: Option<Moment>,
+    pending: Option<Moment>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Covered,
+    Send,
+    WaitUntil(Moment),
+}
+
+impl Latest {
+    fn covers(&self, since: Moment) -> bool {
+        self.confirmed
+            .is_some_and(|sent| since <= sent.plus(INTERVAL))
+    }
+
+    /// What a lease that counts from `since` does next. It waits for others until `deadline` at most.
+    fn step(&self, since: Moment, deadline: Moment, now: Moment) -> Step {
+        if self.covers(since) {
+            return Step::Covered;
+        }
+
+        match self.pending.map(|sent| sent.plus(OVERDUE).min(deadline)) {
+            Some(until) if now < until => Step::WaitUntil(until),
+            Some(_) | None => Step::Send,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(in crate::postgres) struct Stamps(watch::Sender<Latest>);
+
+impl Stamps {
+    /// Whether a lease that counts from `since` needs no further stamp.
+    pub(in crate::postgres) fn covers(&self, since: Moment) -> bool {
+        self.0.borrow().covers(since)
+    }
+
+    /// Waits until another session's stamp covers such a lease, or returns the duty to send one.
+    pub(in crate::postgres) async fn claim(
+        &self,
+        since: Moment,
+        ttl: Duration,
+    ) -> Option<Claim<'_>> {
+        // However many other connections hang, they cost a lease only a small part of its time.
+        let deadline = since.plus(INTERVAL.min(ttl / 10));
+        let mut changes = self.0.subscribe();
+
+        loop {
+            let now = clock::now();
+            let mut step = Step::Covered;
+            self.0.send_if_modified(|latest| {
+                step = latest.step(since, deadline, now);
+                if step == Step::Send {
+                    latest.pending = Some(now);
+                }
+                // Nobody waits for a stamp to begin.
+                false
+            });
+
+            match step {
+                Step::Covered => return None,
+                Step::Send => {
+                    return Some(Claim {
+                        stamps: self,
+                        sent: now,
+                    });
+                }
+                Step::WaitUntil(until) => drop(timeout(now.until(until), changes.changed()).await),
+            }
+        }
+    }
+}
+
+/// The duty to send a stamp. Dropping it passes the duty on.
+pub(in crate::postgres) struct Claim<'a> {
+    stamps: &'a Stamps,
+    sent: Moment,
+}
+
+impl Claim<'_> {
+    /// Commits the stamp, or as much of it as the server allows. It is queued at the first poll.
+    pub(in crate::postgres) async fn send(
+        self,
+        session: &Session,
+        checks: &Checks,
+    ) -> Result<(), Fault> {
+        let run = |check, sql| checks.run(check, session.client.batch_execute(sql));
+        if run(Check::FlushedStamp, FLUSHED).await?.is_none() {
+            run(Check::Stamp, UNFLUSHED).await?;
+        }
+        self.confirm();
+        Ok(())
+    }
+
+    fn confirm(self) {
+        let confirm =
+            |latest: &mut Latest| latest.confirmed = latest.confirmed.max(Some(self.sent));
+        self.stamps.0.send_modify(confirm);
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.stamps.0.send_modify(|latest| {
+            latest.pending.take_if(|sent| *sent == self.sent);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Step::{Covered, Send, WaitUntil};
+    use super::*;
+    use futures_util::FutureExt;
+
+    const TTL: Duration = Duration::from_secs(3_600);
+
+    fn at(millis: u64) -> Moment {
+        Moment::ZERO.plus(Duration::from_millis(millis))
+    }
+
+    #[test]
+    fn a_lease_needs_a_confirmed_stamp_of_the_last_second() {
+        for (confirmed, pending, now, expected, case) in [
+            (None, None, 5_000, Send, "first lock"),
+            (Some(4_000), None, 5_000, Covered, "just recent enough"),
+            (Some(3_999), None, 5_000, Send, "too old"),
+            (Some(5_100), None, 5_200, Covered, "sent after the lease"),
+            (None, Some(4_900), 5_000, WaitUntil(at(5_100)), "pending"),
+            (None, Some(4_900), 5_100, Send, "overdue"),
+            (None, Some(5_400), 5_450, WaitUntil(at(5_500)), "deadline"),
+            (None, Some(5_400), 5_500, Send, "out of patience"),
+        ] {
+            let latest = Latest {
+                confirmed: confirmed.map(at),
+                pending: pending.map(at),
+            };
+            let step = latest.step(at(5_000), at(5_500), at(now));
+            assert_eq!(step, expected, "{case}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_stamp_covers_nothing_and_delays_nobody() {
+        let stamps = Stamps::default();
+        let since = clock::now();
+        drop(stamps.claim(since, TTL).await.unwrap());
+        assert!(!stamps.covers(since));
+
+        let second = stamps.claim(since, TTL).now_or_never().unwrap();
+        second.unwrap().confirm();
+        assert!(stamps.claim(since, TTL).await.is_none());
+    }
+}

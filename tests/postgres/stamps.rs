@@ -1,0 +1,105 @@
+//! The empty commits by which a plain role dates a promotion: what they cost, and whom they reach.
+
+use crate::checks::new_server;
+use crate::promotion::connect_as;
+use crate::support::{completes, secs};
+use crate::{ms, signal};
+use futures_util::future::join_all;
+use quorumlock_masters::{Postgres, Stopwatch};
+use tokio::time::{sleep, timeout};
+
+fn next_id(server: &Postgres) -> u64 {
+    let next = "SELECT pg_snapshot_xmax(pg_current_snapshot())";
+    server.sql(next).unwrap().parse().unwrap()
+}
+
+/// How many transaction IDs a new handle uses for one lock.
+async fn ids_of_one_lock(server: &Postgres) -> u64 {
+    let before = next_id(server);
+    let locks = connect_as("app", server).await;
+    let _guard = locks.lock("job").try_acquire().await.unwrap();
+    assert!(locks.take_notices().is_empty());
+    next_id(server) - before
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_thousand_tasks_share_about_one_transaction_id_a_second() {
+    let server = new_server("replica");
+    let locks = connect_as("app", &server).await;
+    let (before, watch) = (next_id(&server), Stopwatch::start());
+
+    let task = async |key: i64| {
+        while watch.elapsed() < secs(3) {
+            locks.lock(key).run(async |_| ()).await.unwrap();
+        }
+    };
+    join_all((0..1_000).map(task)).await;
+
+    // On a slow host, a stamp that is overdue is repeated, up to five times a second.
+    let (used, seconds) = (next_id(&server) - before, watch.elapsed().as_secs() + 1);
+    assert!((1..=5 * seconds).contains(&used), "{used} in {seconds} s");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn an_idle_handle_commits_nothing() {
+    let server = new_server("replica");
+    let locks = connect_as("app", &server).await;
+    locks.lock("job").run(async |_| ()).await.unwrap();
+
+    let before = next_id(&server);
+    sleep(ms(2_500)).await;
+    assert!(locks.holders("job").await.unwrap().is_empty());
+    assert_eq!(next_id(&server), before);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn nothing_is_committed_where_no_quarantine_can_follow_a_promotion() {
+    assert_eq!(ids_of_one_lock(&new_server("minimal")).await, 0);
+
+    let server = new_server("replica");
+    let disable = "ALTER DATABASE postgres SET quorumlock.longest_ttl = 0";
+    server.sql(disable).unwrap();
+    assert_eq!(ids_of_one_lock(&server).await, 0);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_read_only_role_commits_without_the_synchronous_standby() {
+    let server = new_server("replica");
+    let setup = "ALTER ROLE app SET default_transaction_read_only = on; \
+        ALTER SYSTEM SET synchronous_standby_names = 'berlin'";
+    server.sql(setup).unwrap();
+    server.restart();
+    assert_eq!(ids_of_one_lock(&server).await, 1);
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn logical_decoding_gets_no_message() {
+    let server = new_server("logical");
+    let slot = "SELECT pg_create_logical_replication_slot('changes', 'test_decoding')";
+    server.sql(slot).unwrap();
+    assert_eq!(ids_of_one_lock(&server).await, 1);
+
+    let read = "CHECKPOINT; SELECT data \
+        FROM pg_logical_slot_get_changes('changes', NULL, NULL, 'skip-empty-xacts', '1')";
+    assert_eq!(server.sql(read).unwrap(), "");
+}
+
+/// The first lock's heartbeat is the first to need a stamp, and never gets it confirmed.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_stamp_that_hangs_costs_no_other_lock() {
+    let server = new_server("replica");
+    let locks = connect_as("app", &server).await;
+    let hung = locks.lock(1).ttl(secs(4)).acquire().await.unwrap();
+    let pid = locks.holders(1).await.unwrap()[0].pid().to_string();
+    let other = locks.lock(2).ttl(secs(4)).acquire().await.unwrap();
+
+    signal("-STOP", &pid);
+    completes(hung.lost()).await;
+    timeout(secs(4), other.lost()).await.unwrap_err();
+}
