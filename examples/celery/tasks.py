@@ -41,6 +41,7 @@ def fenced(payment: str) -> None:
     with redlock.lock(payment, ttl=TTL, fenced=True) as held, connect() as db:
         slow_step(payment)
         with db.transaction():
+            db.execute("SET LOCAL idle_in_transaction_session_timeout = '30s'")
             barriers.fence(db, held)
             if barriers.once(db, payment, "account 7 pays 100").first:
                 charge(db, payment)

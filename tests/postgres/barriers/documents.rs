@@ -70,6 +70,27 @@ async fn documented_sql_runs_unchanged() {
     assert_eq!(ledger.state().0, 700);
 }
 
+/// The client stops after the barrier, whose row lock keeps the next holder out.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_holder_that_freezes_in_the_recipe_blocks_its_successor_only_for_the_timeout() {
+    let ledger = Ledger::open().await;
+    let recipe = &blocks("sh")[1];
+    let begin = recipe.lines().skip_while(|line| *line != "BEGIN;");
+    let begin = String::from_iter(begin.take_while(|line| !line.starts_with("UPDATE")));
+    let begin = begin
+        .replace(":'resource', :'fence', :'token'", "'account:7', 33, 'a'")
+        .replace("'30s'", "'1s'");
+    let frozen = ledger.client().await;
+    frozen.batch_execute(&begin).await.unwrap();
+
+    let bounded = format!("export PGOPTIONS=-clock_timeout=20s\n{recipe}");
+    let debited = run(&bounded, &ledger, ("34", "b"));
+    assert!(debited.status.success(), "{}", printed(&debited));
+    frozen.batch_execute("COMMIT").await.unwrap_err();
+    assert_eq!(ledger.state().0, 900);
+}
+
 /// The roles `app` and `janitor` get only the GRANT statements from the comments of
 /// `barriers::SQL`.
 #[tokio::test]

@@ -6,6 +6,9 @@ use sqlx::{PgPool, query, query_scalar};
 
 async fn debit(pool: &PgPool, fence: u64, token: &str, payment: &str) -> sqlx::Result<bool> {
     let mut tx = pool.begin().await?;
+    query("SET LOCAL idle_in_transaction_session_timeout = '30s'")
+        .execute(&mut *tx)
+        .await?;
     query("SELECT quorumlock.fence('account:7', $1, $2)")
         .bind(fence.cast_signed())
         .bind(token)
