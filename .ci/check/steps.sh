@@ -149,7 +149,7 @@ step_control_plane() { kubernetes control-plane; }
 # The workflow runs each part as a job of its own.
 parts=(
   'matrices: other_libraries wide_servers interop wide_tests wide_python newest_python delayed_master'
-  'servers: all_on_newer_servers oldest_server soak'
+  'servers: all_on_newer_servers oldest_server other_postgres soak'
   'releases: last_release public_api release_binary same_stories'
   'laboratory: simulations searches playground'
   'random: client_search wide_properties fuzzing'
@@ -191,6 +191,20 @@ step_oldest_server() {
   is_installed redis-6 || { skip tests_on_redis-6; return; }
   QUORUMLOCK_TEST_SERVER=redis-6 run_tests 'binary(redlock) & not test(/acl|snapshot|an_error_in_the_middle/)
     & test(/guarded::|restarts::quarantine::|restarts::failover::|restarts::repair::|restarts::bounded::|all_or_none::|^kinds::|^holders::|fair::|handshake::/)'
+}
+# The quarantine rests on statistics and recovery functions that differ between versions.
+step_other_postgres() {
+  has micromamba || { skip other_postgres; return; }
+  # Under root, the server runs as another user, who may not be able to enter the working tree.
+  programs=$(mktemp -d)
+  trap 'rm -rf "$programs"' EXIT
+  chmod 755 "$programs"
+
+  local version
+  for version in 13 18; do
+    micromamba create --quiet --yes --prefix "$programs/$version" --override-channels --channel conda-forge "postgresql=$version"
+    QUORUMLOCK_POSTGRES=$programs/$version/bin run_tests 'binary(postgres) & test(/^checks::|^promotion::|^restarts::|^stamps::/)'
+  done
 }
 step_no_crypto_provider() {
   local built=${CARGO_TARGET_DIR:-target}/debug

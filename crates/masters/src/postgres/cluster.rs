@@ -15,13 +15,12 @@ use rustix::fs::FlockOperation;
 use crate::start::StartError;
 
 /// The arguments of `initdb`. The data directory follows the last one.
-const INITDB: [&str; 8] = [
+const INITDB: [&str; 7] = [
     "--username=postgres",
     "--auth=trust",
     "--encoding=UTF8",
     "--locale=C",
     "--no-sync",
-    "--no-instructions",
     // Small WAL segments make the cached cluster quicker to copy.
     "--wal-segsize=1",
     "--pgdata",
