@@ -2,9 +2,10 @@
 
 use crate::checks::new_server;
 use crate::promotion::connect_as;
+use crate::standby::LOCKS;
 use crate::support::{completes, secs};
 use crate::{ms, signal};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use quorumlock_masters::{Postgres, Stopwatch};
 use tokio::time::{sleep, timeout};
 
@@ -89,17 +90,18 @@ async fn logical_decoding_gets_no_message() {
     assert_eq!(server.sql(read).unwrap(), "");
 }
 
-/// The first lock's heartbeat is the first to need a stamp, and never gets it confirmed.
+/// The heartbeats of the hung sessions come first, and one of them never gets its stamp confirmed.
 #[tokio::test]
 #[ignore = "needs postgres"]
-async fn a_stamp_that_hangs_costs_no_other_lock() {
+async fn sessions_that_hang_cost_no_other_lock() {
     let server = new_server("replica");
     let locks = connect_as("app", &server).await;
-    let hung = locks.lock(1).ttl(secs(4)).acquire().await.unwrap();
-    let pid = locks.holders(1).await.unwrap()[0].pid().to_string();
-    let other = locks.lock(2).ttl(secs(4)).acquire().await.unwrap();
+    let request = |key: i64| locks.lock(key).ttl(secs(6)).acquire();
+    let hung = try_join_all((1..=30).map(request)).await.unwrap();
+    let pids = server.sql(&LOCKS.replace("count(*)", "pid")).unwrap();
+    let other = request(0).await.unwrap();
 
-    signal("-STOP", &pid);
-    completes(hung.lost()).await;
-    timeout(secs(4), other.lost()).await.unwrap_err();
+    pids.lines().for_each(|pid| signal("-STOP", pid));
+    completes(join_all(hung.iter().map(|guard| guard.lost()))).await;
+    timeout(secs(6), other.lost()).await.unwrap_err();
 }

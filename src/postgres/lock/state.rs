@@ -15,7 +15,9 @@ use crate::postgres::limit::callers::Caller;
 use crate::postgres::pool::registry::{Entry, Watched};
 use crate::postgres::pool::{Pool, TICK};
 use crate::postgres::session::{RESPONSE_TIMEOUT, Session};
-use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, ReleaseOutcome, Token};
+use crate::quorum::{
+    ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, Moment, ReleaseOutcome, Token,
+};
 use crate::sys::{clock, lock};
 use crate::telemetry::{By, HoldTrace};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -176,14 +178,9 @@ impl LockState {
 
     /// Needs no timeout: the watchdog or the release closes an unresponsive session.
     async fn extend(self: Arc<Self>) {
-        let (session, sent) = (&self.session, clock::now());
+        let sent = clock::now();
         let valid_until = self.lease.valid_until(sent);
-        // After a release, the session may be another lock's.
-        let stamp = self
-            .pool
-            .stamp(session, sent, self.lease.ttl(), || self.is_held());
-        let fault = tokio::try_join!(biased; session.ping(), stamp).err();
-
+        let fault = self.heartbeat(sent).await.err();
         let outcome = match fault {
             None => ExtendOutcome::Extended { valid_until },
             Some(_) => ExtendOutcome::Unsure,
@@ -194,6 +191,16 @@ impl LockState {
         lock(&self.hold).handle_extension(outcome, clock::now());
         self.trace.extended(outcome, By::Watchdog, self.remaining());
         self.changes.notify_waiters();
+    }
+
+    async fn heartbeat(&self, sent: Moment) -> Result<(), Fault> {
+        let (pool, session) = (&self.pool, &self.session);
+        tokio::try_join!(biased; session.ping(), pool.try_stamp(session, sent))?;
+
+        // After a release, the session may be another lock's.
+        let is_ours = || self.is_held();
+        pool.await_stamp(session, sent, self.lease.ttl(), is_ours)
+            .await
     }
 
     /// Ends the hold and starts its release, whose result appears in `released`. Idempotent.

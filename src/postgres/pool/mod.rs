@@ -13,7 +13,7 @@ use super::key::LockId;
 use super::limit::callers::{Callers, Nesting};
 use super::limit::{Limit, Slot};
 use super::session::connect::Connector;
-use super::session::stamp::Stamps;
+use super::session::stamp::{Claim, Stamps};
 use super::session::{Holder, RESPONSE_TIMEOUT, Session};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::names::Resources;
@@ -316,34 +316,46 @@ impl Pool {
         }
     }
 
-    /// Completes once a stamp covers a lease of `ttl` that counts from `since`.
+    /// Sends a stamp if a lease that counts from `since` needs one, and no other session is sending one.
     ///
-    /// That can mean a wait for another session, after which `session` is used only if it `is_ours`.
-    pub(super) async fn stamp(
+    /// It shares the round trip of the lease's own statement, which [`await_stamp`](Self::await_stamp) follows.
+    pub(super) async fn try_stamp(&self, session: &Session, since: Moment) -> Result<(), Fault> {
+        if self.lacks_stamp(session, since)
+            && let Some(claim) = self.stamps.try_claim(since)
+        {
+            // Boxed to keep the futures of an uncontended lock small.
+            Box::pin(self.send_stamp(session, claim)).await?;
+        }
+        Ok(())
+    }
+
+    /// Completes once a stamp covers such a lease. After a wait, it uses `session` only if that `is_ours`.
+    pub(super) async fn await_stamp(
         &self,
         session: &Session,
         since: Moment,
         ttl: Duration,
         is_ours: impl Fn() -> bool,
     ) -> Result<(), Fault> {
-        if !session.needs_stamps || self.stamps.covers(since) {
+        if !self.lacks_stamp(session, since) {
             return Ok(());
         }
 
-        // Boxed to keep the futures of an uncontended lock small.
-        Box::pin(async {
-            let Some(claim) = self.stamps.claim(since, ttl).await else {
-                return Ok(());
-            };
-            if !is_ours() {
-                return Err(Fault::new(FaultKind::ConnectionLost));
-            }
+        match Box::pin(self.stamps.claim(since, ttl)).await {
+            None => Ok(()),
+            Some(claim) if is_ours() => Box::pin(self.send_stamp(session, claim)).await,
+            Some(_) => Err(Fault::new(FaultKind::ConnectionLost)),
+        }
+    }
 
-            let result = claim.send(session, &self.connector.checks).await;
-            self.report_refusals();
-            result
-        })
-        .await
+    fn lacks_stamp(&self, session: &Session, since: Moment) -> bool {
+        session.needs_stamps && !self.stamps.covers(since)
+    }
+
+    async fn send_stamp(&self, session: &Session, claim: Claim<'_>) -> Result<(), Fault> {
+        let result = claim.send(session, &self.connector.checks).await;
+        self.report_refusals();
+        result
     }
 
     /// Passes on a session that holds no lock, keeps it for reuse, or closes it.

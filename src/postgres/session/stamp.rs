@@ -8,6 +8,8 @@
 //! 1. A lease counts only once the server has confirmed a stamp that was sent at most [`INTERVAL`]
 //!    before the lease began. The quarantine adds that span to the last commit.
 //! 2. A handle's locks share their stamps, so it uses about one transaction ID per [`INTERVAL`].
+//! 3. Only a session that has just answered takes over from one whose stamp is overdue. So however many
+//!    connections hang, they delay the others only once.
 
 use super::Session;
 use super::checks::{Check, Checks};
@@ -53,14 +55,14 @@ impl Latest {
             .is_some_and(|sent| since <= sent.plus(INTERVAL))
     }
 
-    /// What a lease that counts from `since` does next. It waits for others until `deadline` at most.
-    fn step(&self, since: Moment, deadline: Moment, now: Moment) -> Step {
+    /// What a lease that counts from `since` does next, if it gives a pending stamp `patience`.
+    fn step(&self, since: Moment, patience: Duration, now: Moment) -> Step {
         if self.covers(since) {
             return Step::Covered;
         }
 
-        match self.pending.map(|sent| sent.plus(OVERDUE).min(deadline)) {
-            Some(until) if now < until => Step::WaitUntil(until),
+        match self.pending.map(|sent| sent.plus(patience)) {
+            Some(overdue) if now < overdue => Step::WaitUntil(overdue),
             Some(_) | None => Step::Send,
         }
     }
@@ -75,39 +77,46 @@ impl Stamps {
         self.0.borrow().covers(since)
     }
 
-    /// Waits until another session's stamp covers such a lease, or returns the duty to send one.
+    /// Returns the duty to stamp for such a lease, unless another session has it.
+    pub(in crate::postgres) fn try_claim(&self, since: Moment) -> Option<Claim<'_>> {
+        let now = clock::now();
+        let is_ours = self.advance(since, Duration::MAX, now) == Step::Send;
+        is_ours.then(|| self.claimed(now))
+    }
+
+    /// Waits until a stamp covers such a lease, or returns the duty to send one (invariant 3).
     pub(in crate::postgres) async fn claim(
         &self,
         since: Moment,
         ttl: Duration,
     ) -> Option<Claim<'_>> {
-        // However many other connections hang, they cost a lease only a small part of its time.
-        let deadline = since.plus(INTERVAL.min(ttl / 10));
         let mut changes = self.0.subscribe();
-
         loop {
             let now = clock::now();
-            let mut step = Step::Covered;
-            self.0.send_if_modified(|latest| {
-                step = latest.step(since, deadline, now);
-                if step == Step::Send {
-                    latest.pending = Some(now);
-                }
-                // Nobody waits for a stamp to begin.
-                false
-            });
-
-            match step {
+            match self.advance(since, OVERDUE.min(ttl / 10), now) {
                 Step::Covered => return None,
-                Step::Send => {
-                    return Some(Claim {
-                        stamps: self,
-                        sent: now,
-                    });
-                }
+                Step::Send => return Some(self.claimed(now)),
                 Step::WaitUntil(until) => drop(timeout(now.until(until), changes.changed()).await),
             }
         }
+    }
+
+    /// Takes a [step](Latest::step), and notes a stamp that is to be sent.
+    fn advance(&self, since: Moment, patience: Duration, now: Moment) -> Step {
+        let mut step = Step::Covered;
+        self.0.send_if_modified(|latest| {
+            step = latest.step(since, patience, now);
+            if step == Step::Send {
+                latest.pending = Some(now);
+            }
+            // Nobody waits for a stamp to begin.
+            false
+        });
+        step
+    }
+
+    fn claimed(&self, sent: Moment) -> Claim<'_> {
+        Claim { stamps: self, sent }
     }
 }
 
@@ -168,14 +177,12 @@ mod tests {
             (Some(5_100), None, 5_200, Covered, "sent after the lease"),
             (None, Some(4_900), 5_000, WaitUntil(at(5_100)), "pending"),
             (None, Some(4_900), 5_100, Send, "overdue"),
-            (None, Some(5_400), 5_450, WaitUntil(at(5_500)), "deadline"),
-            (None, Some(5_400), 5_500, Send, "out of patience"),
         ] {
             let latest = Latest {
                 confirmed: confirmed.map(at),
                 pending: pending.map(at),
             };
-            let step = latest.step(at(5_000), at(5_500), at(now));
+            let step = latest.step(at(5_000), OVERDUE, at(now));
             assert_eq!(step, expected, "{case}");
         }
     }
@@ -184,7 +191,9 @@ mod tests {
     async fn an_abandoned_stamp_covers_nothing_and_delays_nobody() {
         let stamps = Stamps::default();
         let since = clock::now();
-        drop(stamps.claim(since, TTL).await.unwrap());
+        let first = stamps.try_claim(since).unwrap();
+        assert!(stamps.try_claim(since).is_none());
+        drop(first);
         assert!(!stamps.covers(since));
 
         let second = stamps.claim(since, TTL).now_or_never().unwrap();

@@ -210,20 +210,36 @@ impl Acquisition<'_> {
         let sent = clock::now();
         let pipeline = async {
             let try_lock = session.try_lock(&self.key, self.request.shared);
-            tokio::try_join!(biased; prepare, try_lock, self.stamp(session, lease, sent))
+            let (_, is_granted, ()) =
+                tokio::try_join!(biased; prepare, try_lock, self.try_stamp(session, sent))?;
+            if !is_granted {
+                return Ok(Locked::No);
+            }
+            self.await_stamp(session, lease, sent).await
         };
-        Ok(match self.query(pipeline).await? {
-            (_, true, ()) => Locked::Since(sent),
-            (_, false, ()) => Locked::No,
-        })
+        self.query(pipeline).await
     }
 
-    async fn stamp(&self, session: &Session, lease: Lease, since: Moment) -> Result<(), Fault> {
+    /// A fenced lock needs no stamp, since it commits its token.
+    async fn try_stamp(&self, session: &Session, sent: Moment) -> Result<(), Fault> {
         match self.request.fenced {
-            // The commit of the token serves as one.
             true => Ok(()),
-            false => self.pool.stamp(session, since, lease.ttl(), || true).await,
+            false => self.pool.try_stamp(session, sent).await,
         }
+    }
+
+    async fn await_stamp(
+        &self,
+        session: &Session,
+        lease: Lease,
+        sent: Moment,
+    ) -> Result<Locked, Fault> {
+        if !self.request.fenced {
+            self.pool
+                .await_stamp(session, sent, lease.ttl(), || true)
+                .await?;
+        }
+        Ok(Locked::Since(sent))
     }
 
     async fn wait_on_server(&self, session: &Session, lease: Lease) -> Result<Locked, Fault> {
@@ -246,10 +262,11 @@ impl Acquisition<'_> {
         }
         // When the grant happened is unknown, so the lease starts with a new round trip.
         let sent = clock::now();
-        let confirm =
-            async { tokio::try_join!(biased; session.ping(), self.stamp(session, lease, sent)) };
-        self.query(confirm).await?;
-        Ok(Locked::Since(sent))
+        let confirm = async {
+            tokio::try_join!(biased; session.ping(), self.try_stamp(session, sent))?;
+            self.await_stamp(session, lease, sent).await
+        };
+        self.query(confirm).await
     }
 
     /// Completes when another request needs the connection, another wait needs the place, or a writer's
