@@ -3,7 +3,7 @@
 //! Invariants:
 //! 1. A job is reported as due only if its lock is still held after the check.
 //! 2. A record is copied to the masters that lack it, or deleted, only under the lock. So a deleted
-//!    one is not copied back.
+//!    one is not copied back, except from a master that missed the delete.
 
 use super::guard::Guard;
 use super::held::Held;
@@ -15,7 +15,7 @@ use crate::answer::Answer;
 use crate::engine::{Core, period_replies};
 use crate::error::names::Resources;
 use crate::error::{Error, ErrorKind};
-use crate::master::{Fault, FaultKind, Key, Keys};
+use crate::master::{Fault, FaultKind, Key, Keys, Text};
 use crate::quorum::{PeriodCheck, PeriodReply, PeriodVerdict};
 use crate::telemetry::JobOutcome;
 use std::time::SystemTime;
@@ -173,30 +173,28 @@ impl Lock {
     ///
     /// Returns the start of the period that was recorded, if any.
     ///
+    /// It needs a quorum. A master that is away keeps its copy, which is logged as a warning. If that
+    /// master returns before the job has run, the job is skipped.
+    ///
+    /// **Do not retry it blindly**: once the job has run again, another call deletes the new record.
+    ///
     /// # Errors
     /// As [`acquire`](Self::acquire), and:
     /// - [`ErrorKind::BadInput`]: the lock is shared, a permit, a set or reentrant.
     /// - [`ErrorKind::BadConfiguration`]: the ACL forbids the record.
-    /// - [`ErrorKind::Unreachable`]: any master did not answer. A copy of the record there still
-    ///   counts, so repeat the call when it is back.
+    /// - [`ErrorKind::Lost`]: the lock was lost before the delete; nothing was changed.
+    /// - [`ErrorKind::Unreachable`]: no quorum answered, and nothing was changed. If the quorum failed
+    ///   during the delete, the record is written back, but the job may be due while the masters that
+    ///   have it are away. The error's text says which.
     ///
     /// # Cancel safety
     /// If the future is dropped, the record may still be deleted.
     pub async fn forget_period(self) -> Result<Option<SystemTime>, Error> {
         self.check_periodic()?;
         let guard = self.acquire().await?;
-        let core = &guard.state().core;
-        let key = guard.key();
-        let results = core.delete_period(key).await?;
+        let forgotten = guard.forget_period().await;
         drop(guard.release().await);
-        if results.iter().all(Result::is_ok) {
-            let records = results.into_iter().flatten().flatten();
-            return Ok(records.filter_map(|record| recorded_start(&record)).max());
-        }
-        let answers = results.into_iter().map(Answer::of).collect();
-        let text =
-            "a remaining copy of the record still counts; repeat this when all masters answer";
-        Err(failure(core, &Keys::of(Vec::new()), answers, text))
+        forgotten
     }
 
     /// Reads the record without the lock.
@@ -289,6 +287,48 @@ impl Guard {
         }
         let consequence = "the period was not recorded, so the job may run again";
         Err(self.period_error(results, consequence))
+    }
+
+    async fn forget_period(&self) -> Result<Option<SystemTime>, Error> {
+        let (core, names) = (&self.state().core, self.view.names());
+        let has_quorum = |answers: &[Answer]| {
+            answers.iter().filter(|answer| answer.is_granted()).count() >= core.quorum()
+        };
+
+        // Read first, so that a call that cannot succeed changes nothing.
+        let read = core.read_period(self.key()).await?;
+        let answers = Vec::from_iter(read.iter().cloned().map(Answer::of));
+        if !has_quorum(&answers) {
+            return Err(failure(core, names, answers, "nothing was changed"));
+        }
+
+        // After a pause, the record may be that of another client's run.
+        if !self.is_held() {
+            let error = self.state().lost_error();
+            return Err(error.with_notes(&["nothing was changed"]));
+        }
+
+        let records = read.iter().flatten().flatten();
+        let start = records.filter_map(|record| recorded_start(record)).max();
+        let answers = core.delete_period(self.key(), read).await?;
+        if !has_quorum(&answers) {
+            let consequence = "the delete was not confirmed, and any record was written back where \
+                possible; the job may still be due while the masters that have it are away";
+            return Err(failure(core, names, answers, consequence));
+        }
+
+        for master in core.label(answers) {
+            if let Answer::Failed(fault) = master.answer() {
+                core.telemetry.notice(format!(
+                    "warning: master {} ({}) may keep its record of {:?}: {fault}. If it answers \
+                     again before the job has run, the job may be skipped",
+                    master.index() + 1,
+                    master.address(),
+                    Text(names.first()),
+                ));
+            }
+        }
+        Ok(start)
     }
 
     fn key(&self) -> Key {

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
+use crate::master::commands::period::StoredPeriod;
 use crate::master::{Entry, Fault, Holder, Key, KeyState, Keys};
 use crate::quorum::{
     Certainty, Fence, Lease, Members, Moment, PeriodCheck, PeriodReply, PeriodStart, RestartPolicy,
@@ -98,7 +99,9 @@ queries! {
     ForceRelease = force_release(key: Key, masters: Members) -> Vec<MasterAnswer>;
     RaiseCounter = raise_counter(key: Key, value: Fence) -> Vec<Answer>;
     PeriodRound = period_round(key: Key, start: PeriodStart, check: PeriodCheck) -> Vec<Result<PeriodReply, Fault>>;
-    DeletePeriod = delete_period(key: Key) -> Vec<Result<Option<Vec<u8>>, Fault>>;
+    ReadPeriod = read_period(key: Key) -> Vec<StoredPeriod>;
+    /// Deletes the records that were `read`, or else writes them back.
+    DeletePeriod = delete_period(key: Key, read: Vec<StoredPeriod>) -> Vec<Answer>;
     Clear = clearance(question: Box<(Sighting, Option<Clearance>)>) -> Clearance;
     Diagnose = diagnose(policy: RestartPolicy) -> Vec<Diagnosis>;
     Admit = admit(masters: Members) -> Vec<Answer>;

@@ -5,16 +5,20 @@
 
 use super::TaskContext;
 use super::admission::AdmissionDriver;
-use super::inspect::gather;
+use super::inspect::{broadcast, gather};
+use crate::answer::Answer;
 use crate::engine::client::{Command, Link, Replay};
 use crate::engine::shared::{Core, Membership};
+use crate::master::commands::counters::raise_keys;
 use crate::master::commands::parse::{self, into_result};
-use crate::master::commands::period::{as_witness, forgotten_of, witness_record};
+use crate::master::commands::period::{
+    StoredPeriod, as_witness, delete_record, forgotten_of, witness_record,
+};
 use crate::master::{
     Fault, FaultKind, WITNESS_KEY, ask, period_record, period_record_of, was_recorded,
 };
 use crate::quorum::{
-    MAX_TIMEOUT, Marker, PeriodCheck, PeriodReply, PeriodStart, PeriodStep, RestartPolicy,
+    MAX_TIMEOUT, Marker, Members, PeriodCheck, PeriodReply, PeriodStart, PeriodStep, RestartPolicy,
     ServerTime,
 };
 use crate::sys::clock;
@@ -159,44 +163,64 @@ pub(super) fn witness_keys(core: &Core, master: usize) -> [Vec<u8>; 2] {
     core.record_keys(master, WITNESS_KEY)
 }
 
-/// Deletes the record on every master, and returns what each had stored. Each that has restarted
-/// becomes a witness for this job, until it loses data again.
-pub(super) async fn delete_period(
-    admission: &AdmissionDriver,
-    key: &[u8],
-) -> Vec<Result<Option<Vec<u8>>, Fault>> {
-    let engine = &admission.engine;
-    let record = period_record_of(key);
-    let all = engine.core.all_masters();
+/// Reads the stored record on every master.
+pub(super) async fn read_period(engine: &TaskContext, key: &[u8]) -> Vec<StoredPeriod> {
     let timeout = engine.core.timeout();
     engine.settled(timeout).await;
 
-    let command = |master| {
+    let read = [ask(&[b"GET", &period_record_of(key)])];
+    let results = broadcast(engine, engine.core.all_masters(), Replay::Always, &read).await;
+    Vec::from_iter(results.map(|values| match into_result(values?.next())? {
+        Value::BulkString(record) => Ok(Some(record)),
+        _ => Ok(None),
+    }))
+}
+
+/// Deletes the records that were `read`, on the masters that answered. Each of them that has restarted
+/// becomes a witness for this job, until it loses data again.
+///
+/// A delete compares the value, so one that arrives late spares a later period. If no quorum confirms,
+/// the records are written back, since the caller is told that it has failed.
+pub(super) async fn delete_period(
+    admission: &AdmissionDriver,
+    key: &[u8],
+    read: Vec<StoredPeriod>,
+) -> Vec<Answer> {
+    let engine = &admission.engine;
+    let record_key = period_record_of(key);
+    let timeout = engine.core.timeout();
+    let answered: Members = (0..read.len()).filter(|&it| read[it].is_ok()).collect();
+    let record = |master: usize| read[master].as_ref().ok()?.as_ref();
+
+    let delete = |master| {
+        let delete = record(master).map(|record| delete_record(key, record));
         let marker = admission
             .marker(master)
             .filter(|marker| marker.since > ServerTime::LONG_AGO);
         let vouch = marker.map(|marker| {
-            ask(&[
-                b"SET",
-                &forgotten_of(key),
-                &witness_record(marker, ServerTime::ZERO),
-            ])
+            let witness = witness_record(marker, ServerTime::ZERO);
+            ask(&[b"SET", &forgotten_of(key), &witness])
         });
-        let commands = [ask(&[b"GET", &record]), ask(&[b"DEL", &record])];
-        Command::Many(commands.into_iter().chain(vouch).collect())
-    };
-    let results = gather(engine, all, Replay::Always, timeout, command).await;
 
-    let deleted = results.into_iter().map(|reply| {
-        let mut values = parse::values(reply?);
-        let stored = match values.next() {
-            Some(Value::BulkString(text)) => Some(text),
-            _ => None,
-        };
-        values.try_for_each(|value| into_result(Some(value)).map(drop))?;
-        Ok(stored)
-    });
-    deleted.collect()
+        // A master with nothing to change still has to answer.
+        let commands = [ask(&[b"GET", &record_key])].into_iter();
+        Command::Many(commands.chain(delete).chain(vouch).collect())
+    };
+    let results = gather(engine, answered, Replay::Always, timeout, delete).await;
+    let answers = Vec::from_iter(results.into_iter().zip(&read).map(|(reply, read)| {
+        let reply = read.clone().and(reply);
+        let check = |value| into_result(Some(value)).map(drop);
+        Answer::of(reply.and_then(|reply| parse::values(reply).try_for_each(check)))
+    }));
+
+    if answers.iter().filter(|answer| answer.is_granted()).count() < engine.core.quorum() {
+        let start = |master| str::from_utf8(record(master)?).ok()?.parse().ok();
+        if let Some(latest) = answered.iter().filter_map(start).max() {
+            let restore = [raise_keys(&[(record_key.to_vec(), latest)])];
+            drop(broadcast(engine, answered, Replay::Always, &restore).await);
+        }
+    }
+    answers
 }
 
 /// The replies as a [`PeriodCheck`] takes them.

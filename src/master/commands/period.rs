@@ -9,6 +9,16 @@ use crate::master::{Fault, FaultKind, Script, period_record_of};
 use crate::quorum::{MAX_CLOCK_LEAD, Marker, PeriodStart, ServerTime};
 use redis::{Cmd, Value};
 
+/// A job's record on one master, or `None` if it has none.
+pub(crate) type StoredPeriod = Result<Option<Vec<u8>>, Fault>;
+
+/// Deletes the record of the job under `key`, unless it has changed from `record`.
+pub(crate) fn delete_record(key: &[u8], record: &[u8]) -> Cmd {
+    let mut cmd = Script::Delete.eval([period_record_of(key)].iter());
+    cmd.arg(record);
+    cmd
+}
+
 /// The witness record that `forget` writes, for the job under `key`. Whatever ACL allows the job's
 /// record allows this key.
 pub(crate) fn forgotten_of(key: &[u8]) -> Vec<u8> {

@@ -4,7 +4,7 @@ use super::{DAY, day, runs, two_clients};
 use crate::fixture::{GENEROUS, default_timeouts, paused};
 use crate::support::{await_admission, completes, ms, secs};
 use quorumlock::{ErrorKind, Period, PeriodState, Redlock, RunError, blocking};
-use quorumlock_masters::Fleet;
+use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster};
 use std::io;
 use std::pin::pin;
 use std::time::{Duration, SystemTime};
@@ -124,8 +124,48 @@ async fn a_record_is_forgotten_on_every_master() {
     assert_eq!(forget().await.unwrap(), Some(day(1).start()));
     assert!(fleet.holders(RECORD).is_empty());
     assert_eq!(forget().await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_record_is_forgotten_on_a_quorum_with_a_warning() {
+    let (fleet, one, other) = two_clients().await;
+    assert!(runs(one.lock("job"), day(1)).await.unwrap());
+    fleet.assert_key_on_all(RECORD, GENEROUS);
     fleet[2].kill();
-    assert!(forget().await.unwrap_err().is_unreachable());
+
+    let forgotten = other.lock("job").forget_period().await.unwrap();
+    assert_eq!(forgotten, Some(day(1).start()));
+    let notices = other.take_notices().join("\n");
+    assert!(notices.contains("may keep its record"), "{notices}");
+
+    assert!(runs(one.lock("job"), day(1)).await.unwrap());
+    assert!(!runs(one.lock("job"), day(1)).await.unwrap());
+}
+
+/// Two masters grant the lock, but refuse first the read of the record, and then only its delete.
+#[tokio::test]
+async fn a_forget_that_fails_leaves_the_record() {
+    for command in ["GET", "EVAL"] {
+        let (server, refusing) = (Fleet::start(1), [(); 2].map(|()| ScriptedMaster::start()));
+        let urls = [server[0].url(), refusing[0].url(), refusing[1].url()];
+        let redlock = crate::support::connect_all(urls).await;
+
+        server[0].command(&["SET", RECORD, "86400000"]).unwrap();
+        for master in &refusing {
+            master.with_store(|store| store.set(RECORD.as_bytes(), b"86400000", None));
+            master.rule(FaultRule::on(command, Fault::error("ERR no")).containing(RECORD));
+        }
+
+        let error = redlock.lock("job").forget_period().await.unwrap_err();
+        assert!(error.is_unreachable(), "{error}");
+        assert_eq!(
+            error.to_string().contains("nothing was changed"),
+            command == "GET"
+        );
+        assert!(!error.to_string().contains("repeat"), "{error}");
+        assert_eq!(server[0].get(RECORD).unwrap(), b"86400000");
+        assert!(refusing.iter().all(|master| master.exists(RECORD)));
+    }
 }
 
 #[test]

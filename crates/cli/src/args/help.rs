@@ -284,9 +284,13 @@ Examples:
 pub(crate) const FORGET: &str = "\
 Delete a periodic job's record, so that the job is due again.
 
-Waits for the job's lock, and deletes the record of `run --once-per` on every
-master. If any master does not answer, the exit status is 69: its copy still
-counts when it is back, so repeat the command then.
+Waits for the job's lock, and deletes the record of `run --once-per`. Unless a
+quorum answers, it changes nothing, and the exit status is 69. A master that is
+away keeps its copy, as a warning says. If it returns before the job has run,
+the job is skipped. So run the job at once.
+
+Do not repeat this command blindly. Once the job has run again, it would delete
+the new record.
 
 If an --at-most-once job is refused because the masters may have lost its
 record, check that it has not run. This command then ends the refusal, for this

@@ -422,9 +422,9 @@ fn a_record_is_shown_as_a_date_and_can_be_forgotten() {
     fleet[2].kill();
     assert!(
         command("forget job")
-            .expect(69)
+            .expect(0)
             .err
-            .contains("still counts")
+            .contains("may keep its record")
     );
 }
 

@@ -1,7 +1,9 @@
 //! A periodic job is neither repeated nor refused because its masters are slow, reconnect or change.
 
-use super::intercept::Gate;
-use super::{MOMENT, builder, connect, get, lose_data, mark, masters, restart, set, until};
+use super::intercept::{Action, Gate, intercept};
+use super::{
+    MOMENT, builder, connect, get, has_warned, lose_data, mark, masters, restart, set, until,
+};
 use crate::config::Topology;
 use crate::engine::period_replies;
 use crate::lock::{Guard, Period, PeriodState, Redlock};
@@ -127,6 +129,33 @@ fn forget_vouches_only_for_a_restarted_master_even_if_that_is_reconnecting() {
         let has_record =
             |master| get(world.server_of(master), "quorumlock:done:a#forgotten").is_some();
         assert_eq!([0, 1, 2].map(has_record), [false, false, true]);
+    });
+}
+
+#[test]
+fn forget_succeeds_without_a_master_and_the_job_runs_once_more() {
+    passes_with(&masters(3), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        let job = || redlock.lock("a").ttl(span(TTL));
+        let period = period_in(0);
+        let runs = async || {
+            let run = job().while_held_once(period, async |_| Ok::<(), ()>(()));
+            run.await.unwrap().unwrap().is_some()
+        };
+        assert!(runs().await);
+        until(|| get(world.server_of(2), RECORD).is_some()).await;
+
+        intercept(world, 2, |_, request| match request.contains(RECORD) {
+            true => Action::Reply("-ERR away\r\n"),
+            false => Action::Run,
+        });
+        assert_eq!(job().forget_period().await.unwrap(), Some(period.start()));
+        assert!(has_warned(&redlock, "may keep its record"));
+        assert!(runs().await);
+        assert!(!runs().await);
+
+        intercept(world, 2, |_, _| Action::Run);
+        assert!(!runs().await);
     });
 }
 

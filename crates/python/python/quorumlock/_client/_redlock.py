@@ -210,8 +210,11 @@ class Redlock:
     def forget(self, resource: Resource, *, wait: Duration | None = None) -> datetime | None:
         """Deletes a periodic job's record, so that it is due again. Returns that period's start.
 
-        It takes the job's lock, for which it waits as `lock` does. Raises `NoQuorum` unless every
-        master answers, because a remaining copy still counts.
+        It takes the job's lock, for which it waits as `lock` does. Raises `NoQuorum`, and changes
+        nothing, unless a quorum answers. A master that is away keeps its copy, so the job is
+        skipped if that master returns before the job has run.
+
+        Do not retry it blindly: once the job has run again, another call deletes the new record.
         """
         request = Request([resource], LockOptions(wait=wait))
         self._connection.check_backend(request)
