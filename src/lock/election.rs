@@ -9,6 +9,7 @@ use crate::master::commands::holder;
 use crate::master::{FaultKind, Holder, Key, Keys};
 use crate::quorum::{Fence, bounded_name};
 use crate::sys::clock;
+use crate::sys::fork::leak_on_fork;
 use crate::telemetry::Purpose;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use std::fmt;
@@ -76,7 +77,7 @@ impl Election {
         // observers could not see this candidate lead. The check gets at most half of the wait.
         let began = clock::now();
         let limit = self.wait.unwrap_or(Duration::MAX);
-        if let Ok(Err(error)) = tokio::time::timeout(limit / 2, self.probe()).await
+        if let Ok(Err(error)) = leak_on_fork(tokio::time::timeout(limit / 2, self.probe())).await
             && error.is_bad_configuration()
         {
             return Err(error);
@@ -110,7 +111,7 @@ impl Election {
             if matches!(&last, Some(Err(error)) if !error.is_unreachable()) {
                 return None;
             }
-            let next = election.changed_from(last.as_ref()).await;
+            let next = leak_on_fork(election.changed_from(last.as_ref())).await;
             Some((next.clone(), (election, Some(next))))
         };
         Observer(stream::unfold((self.clone(), None), step).fuse().boxed())

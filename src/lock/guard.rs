@@ -7,6 +7,7 @@ use crate::engine::{Core, EngineHandle, LockState, Report};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Keys, Text};
 use crate::quorum::{BadInput, ExtendOutcome, Lease, Loss, Options, ReleaseOutcome};
+use crate::sys::fork::{LeakOnFork, leak_on_fork};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -288,7 +289,11 @@ impl Guard {
         if state.core.is_forked() {
             return Err(state.lost_error());
         }
-        let _one_at_a_time = self.releasing.lock().await;
+
+        let _one_at_a_time = LeakOnFork::new(match self.releasing.try_lock() {
+            Ok(turn) => turn,
+            Err(_) => leak_on_fork(self.releasing.lock()).await,
+        });
         if let Some(released) = self.released.get().copied() {
             return Ok(released);
         }

@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::error::ErrorKind;
 use crate::master::{Key, Keys, MasterAddress};
 use crate::quorum::{Hold, bounded_name, bounded_set};
+use crate::sys::fork::leak_on_fork;
 use crate::sys::{clock, lock};
 use crate::telemetry::Stats;
 use std::sync::Arc;
@@ -150,7 +151,7 @@ impl Redlock {
         core.close();
         let end = clock::now().plus(at_most);
         let remaining = core.drain(at_most).await;
-        core.telemetry.emitted(clock::now().until(end)).await;
+        leak_on_fork(core.telemetry.emitted(clock::now().until(end))).await;
         remaining.unwrap_or_default()
     }
 }

@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::error::ErrorKind;
 use crate::master::Keys;
 use crate::quorum::{BadInput, Fanout, Kind, MAX_LABEL_BYTES, Options, WaitPolicy};
+use crate::sys::fork::leak_on_fork;
 use crate::telemetry::{AcquireTrace, Purpose};
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,6 +111,10 @@ impl Lock {
     /// # Ok(()) }
     /// ```
     pub async fn acquire(self) -> Result<Guard, Error> {
+        leak_on_fork(self.acquire_inner()).await
+    }
+
+    async fn acquire_inner(self) -> Result<Guard, Error> {
         if let Some(owner) = self.owner.clone() {
             return Box::pin(self.acquire_reentrant(&owner)).await;
         }

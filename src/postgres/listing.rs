@@ -13,6 +13,7 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::master::Fault;
 use crate::sys::clock;
+use crate::sys::fork::leak_on_fork;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +63,7 @@ pub async fn list_locks(locks: &Locks) -> Result<Listing, Error> {
         let quarantine = clock::now().until(session.quarantined_until);
         Ok((read_sessions(&session).await?, quarantine))
     };
-    let (sessions, quarantine) = pool.inspect(read).await.map_err(|fault| {
+    let (sessions, quarantine) = leak_on_fork(pool.inspect(read)).await.map_err(|fault| {
         let kind = pool.judge(&fault).kind;
         Error::of_server(
             kind,

@@ -9,6 +9,7 @@ use super::pool::Pool;
 use crate::engine::OnRefusal;
 use crate::error::Error;
 use crate::lock::{RunError, run_under};
+use crate::sys::fork::{LeakOnFork, leak_on_fork};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub struct Lock {
 impl Lock {
     pub(super) fn new(pool: Arc<Pool>, periods: Arc<Lookups>, key: Key) -> Self {
         let request = Request {
-            pool,
+            pool: LeakOnFork::new(pool),
             key,
             shared: false,
             unsupported: None,
@@ -135,7 +136,7 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future cancels the wait and releases anything granted.
     pub async fn acquire(self) -> Result<Guard, Error> {
-        self.request.acquire().await
+        leak_on_fork(self.request.acquire()).await
     }
 
     /// Tries once, without waiting for a holder.

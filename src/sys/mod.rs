@@ -3,6 +3,7 @@
 
 pub(crate) mod blocking;
 pub(crate) mod clock;
+pub(crate) mod fork;
 pub(crate) mod limit;
 mod pool;
 pub(crate) mod process;

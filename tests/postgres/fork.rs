@@ -3,13 +3,13 @@
 //! The test runs alone in a subprocess, so that the fork does not cut off other tests' threads.
 #![cfg(unix)]
 
-use crate::signal;
-use crate::support::{PATIENCE, passed_in_subprocess, secs};
+use crate::support::forks::{drop_in_children, succeeds};
+use crate::support::{PATIENCE, passed_in_subprocess};
 use fork::Fork;
 use futures_util::FutureExt;
 use quorumlock::postgres::{Guard, Locks};
 use quorumlock::{Loss, Released};
-use quorumlock_masters::{Postgres, eventually};
+use quorumlock_masters::Postgres;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::exit;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ fn a_forked_child_holds_nothing_and_leaves_the_parents_lock() {
                 let checked = catch_unwind(AssertUnwindSafe(|| check_in_the_child(&locks, guard)));
                 exit(i32::from(checked.is_err()));
             }
-            Fork::Parent(child) => assert_succeeds(child),
+            Fork::Parent(child) => assert!(succeeds(child), "the child hangs or has failed"),
         }
     }
     is_over.store(true, Relaxed);
@@ -52,6 +52,25 @@ fn a_forked_child_holds_nothing_and_leaves_the_parents_lock() {
 
     let released = runtime.block_on(guard.release());
     assert_eq!(released.unwrap(), Released::WasOurs);
+}
+
+#[test]
+#[ignore = "needs postgres"]
+fn a_forked_child_drops_a_pending_request_without_waiting() {
+    if passed_in_subprocess() {
+        return;
+    }
+    let server = Postgres::start();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let locks = runtime.block_on(Locks::connect(server.url())).unwrap();
+    let guard = runtime.block_on(locks.lock("job").acquire()).unwrap();
+
+    let request = move || locks.lock("job").acquire();
+    let pending = drop_in_children(&runtime, request);
+
+    // The parent's request has kept its place.
+    drop(guard);
+    assert!(runtime.block_on(pending).unwrap().is_held());
 }
 
 /// There is no runtime here, so every future must be ready at once.
@@ -70,16 +89,4 @@ fn check_in_the_child(locks: &Locks, guard: Guard) {
     assert!(locks.close(PATIENCE).now_or_never().unwrap().is_empty());
 
     drop(guard);
-}
-
-fn assert_succeeds(child: i32) {
-    let mut status = None;
-    let has_ended = eventually(secs(10), || {
-        status = fork::waitpid_nohang(child).unwrap();
-        status.is_some()
-    });
-    if !has_ended {
-        signal("-KILL", &child.to_string());
-    }
-    assert_eq!(status, Some(0), "the child hangs or has failed");
 }

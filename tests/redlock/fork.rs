@@ -92,6 +92,24 @@ fn r30_a_forked_child_holds_nothing_and_sends_nothing() {
     }
 }
 
+#[test]
+fn a_forked_child_drops_a_pending_request_without_waiting() {
+    if crate::support::passed_in_subprocess() {
+        return;
+    }
+    let fleet = Fleet::start(1);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let redlock = runtime.block_on(crate::support::connect_all(fleet.urls()));
+    let guard = runtime.block_on(redlock.lock("a").acquire()).unwrap();
+
+    let request = move || redlock.lock("a").acquire();
+    let pending = crate::support::forks::drop_in_children(&runtime, request);
+
+    // The parent's request has kept its place.
+    drop(guard);
+    assert!(runtime.block_on(pending).unwrap().is_held());
+}
+
 /// Checks everything, then ends this process without running what belongs to the parent.
 fn in_the_child(check: impl FnOnce()) -> ! {
     let checked = catch_unwind(AssertUnwindSafe(check));

@@ -1,6 +1,8 @@
 //! Helpers shared by the library's integration tests.
 #![allow(dead_code, reason = "each test binary uses a subset")]
 
+#[cfg(unix)]
+pub(crate) mod forks;
 pub(crate) mod netns;
 
 use quorumlock::{Builder, Membership, Redlock};

@@ -8,6 +8,7 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::master::{Holder, Keys};
 use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, Moment};
+use crate::sys::fork::leak_on_fork;
 use crate::sys::{clock, lock};
 use crate::telemetry::{By, HoldTrace};
 use std::sync::atomic::Ordering;
@@ -255,13 +256,16 @@ impl LockState {
 
     /// Waits until `poll` has a result, which only an extension, a loss or the release may bring about.
     pub(crate) async fn wait_for<T>(&self, poll: impl Fn() -> Option<T>) -> T {
-        loop {
-            let changed = self.changed.notified();
-            if let Some(result) = poll() {
-                return result;
+        leak_on_fork(async {
+            loop {
+                let changed = self.changed.notified();
+                if let Some(result) = poll() {
+                    return result;
+                }
+                changed.await;
             }
-            changed.await;
-        }
+        })
+        .await
     }
 
     /// Marks the lock as lost for a reason outside the protocol.

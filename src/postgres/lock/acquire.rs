@@ -15,6 +15,7 @@ use crate::postgres::limit::places::{Place, Successor};
 use crate::postgres::pool::{FirstTry, Pool};
 use crate::postgres::session::RESPONSE_TIMEOUT;
 use crate::quorum::{AcquireOutcome, BadInput, Drift, Lease, Moment, Retry};
+use crate::sys::fork::LeakOnFork;
 use crate::sys::{clock, lock, random};
 use crate::telemetry::{AcquireTrace, Purpose, Votes, long_wait};
 use futures_util::TryFutureExt;
@@ -63,7 +64,7 @@ impl Bounds {
 /// The options of a [`Lock`](crate::postgres::Lock).
 #[derive(Clone, Debug)]
 pub(in crate::postgres) struct Request {
-    pub(in crate::postgres) pool: Arc<Pool>,
+    pub(in crate::postgres) pool: LeakOnFork<Arc<Pool>>,
     pub(in crate::postgres) key: Key,
     pub(in crate::postgres) shared: bool,
     /// An option that was set through [`any`](crate::any), and is refused.

@@ -7,6 +7,7 @@ use crate::guarded::Proof;
 use crate::lock::{Released, RunGuard};
 use crate::master::Text;
 use crate::quorum::{Fence, Loss};
+use crate::sys::fork::leak_on_fork;
 use crate::telemetry::HoldTrace;
 use std::fmt;
 use std::sync::Arc;
@@ -73,7 +74,7 @@ impl Guard {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn lost(&self) -> Loss {
-        self.state.lost().await
+        leak_on_fork(self.state.lost()).await
     }
 
     /// Whether another client could acquire the lock before this holder notices a network failure.
@@ -139,7 +140,7 @@ impl Guard {
             return Err(Error::lost(Loss::Forked, resources.clone(), Vec::new()));
         }
         self.state.begin_release();
-        let result = self.state.released.wait().await.clone();
+        let result = leak_on_fork(self.state.released.wait()).await.clone();
         result.map_err(|fault| pool.error(resources, Answer::Failed(fault)))
     }
 }
@@ -205,7 +206,7 @@ impl Held {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn lost(&self) -> Loss {
-        self.state.lost().await
+        leak_on_fork(self.state.lost()).await
     }
 
     /// Waits until the lock is lost (`Some`) or released (`None`); see [`Held::ended`](crate::Held::ended).
@@ -224,7 +225,7 @@ impl Held {
     /// # Cancel safety
     /// Cancel safe. An extension between two calls shows only in [`remaining`](Self::remaining).
     pub async fn changed(&self) {
-        self.state.changed().await;
+        leak_on_fork(self.state.changed()).await;
     }
 
     /// As [`Guard::fence`].

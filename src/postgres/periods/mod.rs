@@ -17,6 +17,7 @@ use crate::lock::{
     Job, JobGuard, Period, PeriodRun, PeriodState, RunError, check_job, run_job, try_run_job,
 };
 use crate::quorum::{Kind, Options};
+use crate::sys::fork::leak_on_fork;
 use crate::telemetry::JobOutcome;
 use record::{Record, lost_error};
 use std::time::SystemTime;
@@ -120,7 +121,7 @@ impl Lock {
     async fn is_recorded(&self, period: Period) -> bool {
         let request = &self.request;
         let id = request.key.on_server(&request.pool.prefix).id;
-        let recorded = self.periods.last_period(&request.pool, id).await;
+        let recorded = leak_on_fork(self.periods.last_period(&request.pool, id)).await;
         recorded.is_ok_and(|recorded| period.is_done_by(recorded))
     }
 }
