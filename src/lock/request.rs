@@ -154,6 +154,11 @@ impl Lock {
 
         let state = acquired.inspect_err(|error| trace.failed(error))?;
         let guard = Guard::new(Arc::clone(&self.engine), state);
+        if guard.state().may_span_shards() {
+            let checked = Box::pin(guard.state().check_shards()).await;
+            checked.inspect_err(|error| trace.failed(error))?;
+        }
+
         trace.acquired(&guard.state().trace, guard.state().valid_until());
         Ok(guard)
     }

@@ -136,18 +136,43 @@ def test_periodic_jobs_run_once(ours, rival):
 
 
 @each_info
-@pytest.mark.parametrize(("shards", "prefix"), [(3, ""), (3, TAGGED), (1, "")])
-def test_sets_need_one_shard_and_warn_once_without_a_tag(info, shards, prefix, caplog):
+def test_a_set_on_several_shards_is_refused(ours, rival, router):
+    refused = []
+    for name in NAMES:
+        try:
+            with ours.lock([f"first:{name}", name], wait=0):
+                assert granted(rival, [name]) == []
+        except quorumlock.ConfigurationError as error:
+            assert name in str(error) and TAGGED in str(error)
+            refused.append(name)
+    assert 0 < len(refused) < len(NAMES)
+
+    # A rival's key on the name's own shard does not pass for ours, and nothing stays behind.
+    names = [f"first:{refused[0]}", refused[0]]
+    with rival.lock(names[1]), pytest.raises(quorumlock.ConfigurationError):
+        ours.lock(names, wait=20).acquire()
+    with rival.lock(names[0], wait=20):
+        pass
+
+
+@each_info
+@pytest.mark.parametrize(("shards", "prefix"), [(3, TAGGED), (1, "")])
+def test_sets_on_one_shard_work_and_warn_once_without_a_tag(info, shards, prefix, caplog):
     with (
         proxy(info, shards) as router,
         client_of(router, prefix=prefix) as ours,
         client_of(router, prefix=prefix) as rival,
         holding(ours, [[f"first:{name}", name] for name in NAMES]),
     ):
-        is_spread = shards > 1 and not prefix
-        assert bool(granted(rival)) == is_spread
+        assert granted(rival) == []
 
     assert [TAGGED in warning for warning in warnings_in(caplog)] == ([] if prefix else [True])
+
+
+def test_a_thousand_sets_at_once_are_not_taken_for_spread():
+    sets = [[f"from:{number}", f"to:{number}"] for number in range(1000)]
+    with proxy("own", 1) as router, client_of(router) as ours, holding(ours, sets, ttl=60) as held:
+        assert all(lock.is_held for lock in held)
 
 
 @pytest.mark.parametrize("product", [b"dragonfly", b"upstash"])

@@ -2,6 +2,7 @@
 
 mod acquire;
 mod release;
+mod shards;
 mod subscriptions;
 mod wait;
 

@@ -28,6 +28,8 @@ pub(crate) struct Claim {
     pub(in crate::engine) deleting: AtomicMembers,
     /// Masters that confirmed deleting the keys. A repeated release finds nothing there.
     pub(in crate::engine) deleted: AtomicMembers,
+    /// Masters that were sent a set without a common hash tag, and may be a proxy with several shards.
+    pub(in crate::engine) maybe_sharded: AtomicMembers,
     /// Set when the lock is handed to another process, which could release it before our last SET
     /// arrives. `close` therefore waits for those SETs.
     pub(in crate::engine) detached: AtomicBool,
@@ -96,6 +98,7 @@ impl Claim {
             catching_up: AtomicMembers::default(),
             deleting: AtomicMembers::default(),
             deleted: AtomicMembers::default(),
+            maybe_sharded: AtomicMembers::default(),
             detached: AtomicBool::new(false),
             max_ttl_ms: AtomicU64::new(ttl_ms),
             record: OnceLock::new(),

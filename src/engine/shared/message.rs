@@ -1,8 +1,8 @@
 //! The channel from callers to the engine thread. Messages are handled in the order of sending.
 
 use super::{
-    Clearance, Core, Diagnosis, Extend, Extended, LockState, Mailbox, PendingCleanup, Request,
-    Sighting,
+    Claim, Clearance, Core, Diagnosis, Extend, Extended, LockState, Mailbox, PendingCleanup,
+    Request, Sighting,
 };
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
@@ -93,6 +93,8 @@ queries! {
     FindLeader = find_leader(key: Key) -> Lookup;
     /// Judges the answers that `masters` have given `since` then. The result is indexed by master.
     Assess = assess(masters: Members, since: Moment) -> Vec<Trust>;
+    /// Returns a master that has granted `claim`, and a key that it keeps on another shard than the first.
+    FindMisplaced = find_misplaced(claim: Arc<Claim>) -> Option<(usize, Key)>;
     /// Asks every master whether it has one of our locks under `key`.
     FindOwnLock = find_own_lock(key: Key, timeout: Duration) -> Vec<Result<bool, Fault>>;
     /// Deletes our lock under `key` on `masters`, whoever holds it.

@@ -17,6 +17,7 @@ mod reconnect;
 mod repair;
 mod replies;
 mod restore;
+mod shards;
 mod subscriber;
 mod supervisor;
 mod trust;
@@ -130,6 +131,7 @@ impl Tasks {
             ProbeHolder(key) => holder::find_holder(&tasks.engine, &key, Members::NONE, clock::now().plus(tasks.engine.core.timeout())),
             FindLeader(key) => holder::find_leader(&tasks.admission, &key),
             Assess(masters, since) => trust::assess(&tasks.admission, masters, since),
+            FindMisplaced(claim) => shards::find_misplaced(&tasks.engine, &claim),
             FindOwnLock(key, timeout) => force::find_own_lock(&tasks.engine, &key, timeout),
             ForceRelease(key, masters) => force::force_release(&tasks.engine, &key, masters),
             RaiseCounter(key, value) => force::raise_counter(&tasks.engine, key, value),
