@@ -4,6 +4,7 @@ use crate::error::Failure;
 use crate::hints::with_arguments;
 use crate::operation::Operation;
 use crate::process::{ProcessLocal, is_exiting, runtime};
+use crate::status::unix_time;
 use pyo3::prelude::*;
 use quorumlock::__private::{age_past_ttl, show_resource};
 use quorumlock::guarded::Proof;
@@ -101,6 +102,10 @@ impl Guard {
             any::Guard::Postgres(guard) => guard.take_notices(),
             _ => Vec::new(),
         }
+    }
+
+    fn period_start(&self) -> Option<f64> {
+        self.job.map(|job| unix_time(job.period.start()))
     }
 
     fn job_may_repeat(&self) -> bool {

@@ -1,10 +1,12 @@
 import asyncio
 import pickle
+import subprocess
 
 import psycopg
 import pytest
 from psycopg.rows import dict_row
 
+import servers
 from quorumlock import ConfigurationError, Redlock, barriers
 
 
@@ -23,6 +25,27 @@ def test_fence_rejects_the_older_holder(db, either, key):
     with pytest.raises(barriers.StaleFence) as raised, db.transaction():
         barriers.fence(db, old)
     assert pickle.loads(pickle.dumps(raised.value)).seen == new.fence
+
+
+def test_recreated_masters_get_a_hint_that_cures_them(db, command, key):
+    def write(master):
+        with Redlock(master.url, timeout=20) as client, client.lock(key, fenced=True) as held:
+            with db.transaction():
+                barriers.fence(db, held)
+
+    def raise_fence(master, seen):
+        words = [command, "raise-fence", key, "--seen", str(seen), "--masters", master.url]
+        subprocess.run([*words, "--timeout", "20s", "--connect-timeout", "20s"], check=True)
+
+    with servers.master() as old:
+        raise_fence(old, 4 * 10**15)  # Ahead of the clock, at which new masters may start.
+        write(old)
+
+    with servers.master() as new:
+        with pytest.raises(barriers.StaleFence, match="raise-fence NAME --seen") as raised:
+            write(new)
+        raise_fence(new, raised.value.seen)
+        write(new)
 
 
 def test_namespaces_keep_two_prefixes_apart(db, fleet, key):

@@ -1,4 +1,7 @@
-"""The table of mistakes in `docs/python.md`: each row's fault, and its cure."""
+"""The table of mistakes in `docs/python.md`: each row's fault, and its cure.
+
+The mistakes that the package refuses are here too, each with the harmless code that resembles it.
+"""
 
 import asyncio
 import contextlib
@@ -53,12 +56,6 @@ def state(memory):
     return lambda: memory.status("k").state
 
 
-@pytest.fixture
-def warned_of(caplog):
-    """Returns the warnings so far that have this text."""
-    return lambda text: [message for message in caplog.messages if text in message]
-
-
 # Each queue returns its decorator, and a function that runs the registered task as a worker would.
 def celery_queue():
     app = celery.Celery(set_as_current=False)
@@ -95,58 +92,51 @@ def taskiq_queue():
     return broker.task(task_name="job"), lambda: asyncio.run(work())
 
 
-@row("`@redlock.locked` above `@app.task` or `@app.post`")
 @pytest.mark.parametrize("queue", [celery_queue, dramatiq_queue, huey_queue, taskiq_queue])
-def test_decorator_above_a_task_locks_nothing_and_warns_once(memory, state, key, warned_of, queue):
-    def job(name):
-        def function():
+def test_decorator_above_a_task_is_refused(memory, state, queue):
+    def make_job():
+        def job():
             return state()
 
-        function.__name__ = function.__qualname__ = f"{name}_{key}"
-        return function
+        return job
 
     task, work = queue()
-    task(memory.locked("k")(job("right")))
+    task(memory.locked("k")(make_job()))
     assert work() == "held"
-    assert not warned_of("without its lock")
 
-    for name in ["first", "second", "first"]:
-        task, work = queue()
-        memory.locked("k")(task(job(name)))
-        assert work() == "free"
-
-    first, second = warned_of("without its lock")
-    assert f"first_{key}" in first and f"second_{key}" in second
+    for decorator in (memory.locked("k"), memory.lock("k")):
+        task, _ = queue()
+        with pytest.raises(TypeError, match=r"job.* without its lock.* below the task's"):
+            decorator(task(make_job()))
 
 
-def test_task_is_found_beneath_another_decorator_and_can_still_be_called(memory, state, warned_of):
+def test_task_is_found_beneath_another_decorator_but_a_caller_may_be_locked(memory, state):
     task, _ = celery_queue()
 
     @task
     def beneath():
         return state()
 
-    @memory.lock("k")
-    @functools.wraps(beneath)
-    def wrapper():
+    def caller():
         return beneath()
 
-    assert wrapper() == "held"
-    [warning] = warned_of("without its lock")
-    assert "beneath" in warning
+    assert memory.lock("k")(caller)() == "held"
+    with pytest.raises(TypeError, match="beneath without its lock"):
+        memory.lock("k")(functools.wraps(beneath)(caller))
 
 
-def test_celerys_workflow_is_no_task(memory, warned_of):
+def test_celerys_workflow_is_no_task(memory, state):
     task, _ = celery_queue()
 
     @task
-    def step():
-        pass
+    def step(*_):
+        return state()
 
-    memory.lock("k")(step.s() | step.s())
-    assert not warned_of("without its lock")
+    assert memory.lock("k")(step.s())() == "held"
+    assert callable(memory.lock("k")(step.s() | step.s()))
 
 
+@row("`@redlock.locked` above a route's `@app.post`")
 def test_decorator_above_a_route_locks_nothing(memory, state):
     app, seen = FastAPI(), []
 
@@ -164,55 +154,23 @@ def test_decorator_above_a_route_locks_nothing(memory, state):
     assert seen == ["free", "held"]
 
 
-@row("`@redlock.locked` on a class")
-def test_decorated_class_locks_only_its_constructor_and_warns_once(memory, state, warned_of):
-    class Right:
+def test_decorated_class_is_refused_but_not_its_methods_or_instances(memory, state):
+    class Job:
         @memory.locked("k")
         def work(self):
             return state()
 
         __call__ = work
 
-    assert Right().work() == memory.lock("other")(Right())() == "held"
-    assert not warned_of("is a class")
+    assert Job().work() == memory.lock("other")(Job())() == "held"
 
     for decorator in (memory.locked("k"), memory.lock("k")):
-
-        @decorator
-        class Wrong:
-            def __init__(self):
-                self.constructed = state()
-
-            def work(self):
-                return state()
-
-        assert (Wrong().constructed, Wrong().work()) == ("held", "free")
-
-    [warning] = warned_of("is a class")
-    assert "Wrong" in warning
+        with pytest.raises(TypeError, match=r"Job is a class.* decorate its methods"):
+            decorator(Job)
 
 
-def test_pytest_drops_the_tests_of_a_decorated_class(tmp_path):
-    (tmp_path / "test_it.py").write_text("""
-from quorumlock.testing import InMemory
-locked = InMemory().locked("k")
-
-@locked
-class TestWrong:
-    def test_it(self): ...
-
-class TestRight:
-    @locked
-    def test_it(self): ...
-""")
-    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "--disable-plugin-autoload"]
-    output = subprocess.check_output(command, cwd=tmp_path, text=True)
-    assert "TestRight::test_it" in output and "TestWrong::" not in output
-
-
-@row("`if redlock.lock(name):`, or `with Redlock():`")
+@row("`with Redlock():`")
 def test_only_entering_a_lock_takes_it(fleet, redlock, key):
-    assert redlock.lock(key) and redlock.status(key).state == "free"
     with quorumlock.Redlock(fleet.urls) as client:
         assert client.stats().acquired == 0
 
@@ -220,11 +178,30 @@ def test_only_entering_a_lock_takes_it(fleet, redlock, key):
         assert redlock.status(key).state == "held"
 
 
-@row("`if redlock.locked(name):`")
-def test_locked_is_no_query(memory, state):
-    assert memory.locked("k") and state() == "free"
-    with memory.lock("k"):
-        assert memory.locked("k") and state() == "held"
+def test_a_request_or_a_decorator_is_no_condition(memory):
+    for wrong in [
+        memory.lock("k"),
+        memory.lock("k", wait=0),
+        memory.election("k").campaign("me"),
+        memory.locked("k"),
+        memory.locked(lambda: "k"),
+    ]:
+        with pytest.raises(TypeError, match=r"`with redlock\.lock\(name"):
+            if wrong:
+                pytest.fail("the body runs without the lock")
+
+
+def test_a_held_lock_is_a_condition_and_a_request_can_be_optional(memory, state):
+    request = memory.lock("k")
+    if held := request.acquire():
+        assert state() == "held"
+    held.release()
+
+    with contextlib.ExitStack() as stack:
+        for optional in (None, request):
+            if optional is not None:
+                stack.enter_context(optional)
+        assert state() == "held"
 
 
 @row("`asyncio.gather` in the block, and one part raises")
@@ -474,14 +451,10 @@ def test_exits_of_typer_and_click_count_as_failures(memory):
     assert is_recorded(memory, "sys", lambda: sys.exit(0))
 
 
-@row("`held.release()` in a `once_per` block")
-def test_early_release_lets_another_client_repeat_the_job(memory):
-    with memory.lock("early", **MONTHLY) as held:
-        held.release()
-        with memory.lock("early", wait=0, **MONTHLY) as repeated:
-            assert repeated.is_held
-
-    with memory.lock("kept", **MONTHLY):
+def test_early_release_is_refused_and_keeps_other_clients_out(memory):
+    with memory.lock("kept", **MONTHLY) as held:
+        with pytest.raises(RuntimeError, match="leave the release to the block"):
+            held.release()
         with pytest.raises(quorumlock.LockHeld), memory.lock("kept", wait=0, **MONTHLY):
             pass
     with pytest.raises(quorumlock.AlreadyDone), memory.lock("kept", **MONTHLY):

@@ -354,21 +354,41 @@ def test_status_names_what_it_may_not_read():
     assert "NOPERM" in status.unread["last_period"]
 
 
-@pytest.mark.parametrize("at_most_once", [False, True])
+def release(held, is_async):
+    asyncio.run(held.release_async()) if is_async else held.release()
+
+
 @pytest.mark.parametrize("is_async", [False, True])
-def test_release_inside_the_block_warns_once(either, key, caplog, at_most_once, is_async):
-    with either.lock(key, **TODAY, at_most_once=at_most_once) as held:
-        for _ in range(2):
-            asyncio.run(held.release_async()) if is_async else held.release()
+def test_release_inside_the_block_raises_and_keeps_the_lock(either, key, is_async):
+    with either.lock(key, **TODAY) as held:
+        with pytest.raises(RuntimeError, match=f"{key}.*leave the release to the block"):
+            release(held, is_async)
+        assert held.is_held
+
+    with pytest.raises(AlreadyDone), either.lock(key, **TODAY):
+        pass
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_at_most_once_allows_a_release_inside_the_block(either, key, is_async):
+    with either.lock(key, **TODAY, at_most_once=True) as held:
+        release(held, is_async)
         assert not held.is_held
 
-    warnings = [message for message in caplog.messages if "once_per block" in message]
-    assert len(warnings) == (0 if at_most_once else 1)
-    assert all(key in each and "leave the release to the block" in each for each in warnings)
+
+def test_a_job_reads_the_start_of_its_period(either, key):
+    with pytest.raises(ValueError, match="crash"), either.lock(key, **TODAY) as failed:
+        raise ValueError("crash")
+    with either.lock(key, **TODAY) as repeated:
+        assert repeated.period_start == failed.period_start
+    assert either.forget(key) == repeated.period_start is not None
+
+    with either.lock(key) as plain:
+        assert plain.period_start is None
 
 
-def test_release_after_the_block_does_not_warn(either, key, caplog):
+def test_release_after_the_block_is_harmless(either, key):
     with either.lock(key, **TODAY) as held:
         pass
     held.release()
-    assert "once_per" not in caplog.text
+    assert not held.is_held

@@ -10,7 +10,7 @@ from .._backend._credentials import Provider
 from .._backend._settings import File, Settings
 from .._diagnostics import _reporter
 from .._errors import Holder, holder_from_native
-from .._locks._decorator import decorate
+from .._locks._decorator import Decorator, decorate
 from .._locks._lock import Lock
 from .._locks._names import formatter
 from .._options._advisory import AdvisoryKey, Resource, redis_name, wrong_resource
@@ -169,11 +169,11 @@ class Redlock:
         arguments, or a fixed `AdvisoryKey`. The options are those of `lock`. The decorated function
         gets its lock from `quorumlock.current()`.
 
-        This does not tell whether a resource is locked, and its result is always true. For that,
-        use `status`.
+        This does not tell whether a resource is locked, so `if` on its result raises `TypeError`.
+        For that, use `status`.
         """
         if isinstance(resource, AdvisoryKey):
-            return self.lock(resource, **options).__call__
+            return Decorator(self.lock(resource, **options))
         if not isinstance(resource, str) and not callable(resource):
             raise wrong_resource("the resource", "a template or a function", resource)
         Request((), options)  # Reports a bad option at import, instead of at the first call.
@@ -182,7 +182,7 @@ class Redlock:
             name_of = formatter(resource, function) if isinstance(resource, str) else resource
             return decorate(function, lambda *a, **kw: self.lock(name_of(*a, **kw), **options))
 
-        return decorator
+        return Decorator(decorator)
 
     def holder(self, resource: Name) -> Holder | None:
         """Returns who holds the lock, or `None` if it is free or its holder has no record.

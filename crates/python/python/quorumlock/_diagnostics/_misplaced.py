@@ -1,13 +1,12 @@
-"""Warns of a decorator that stands on a task or a class, where it misses the work.
+"""Refuses a decorator that stands on a task or a class, where it would miss the work.
 
-Neither is an error, since a direct call of the result does take the lock. The task queues are
-recognized by the modules of their classes, so none is imported.
+The task queues are recognized by the modules of their classes, so none is imported.
 """
 
 import inspect
 from collections.abc import Callable
 
-from ._warn_once import warn_once
+from ._warn_once import name_of
 
 # For the module of each queue's tasks, the attribute that has the application's function.
 _FUNCTION_ATTRIBUTES = {
@@ -19,21 +18,19 @@ _FUNCTION_ATTRIBUTES = {
 }
 
 
-def warn_if_misplaced(decorated: Callable[..., object]) -> None:
+def refuse_if_misplaced(decorated: Callable[..., object]) -> None:
     # Other decorators may stand between ours and the task's.
     inner = inspect.unwrap(decorated, stop=lambda layer: _task_function(layer) is not None)
 
     if (function := _task_function(inner)) is not None:
-        warn_once(
-            function,
-            "workers will run the task %s without its lock;"
-            " put the lock's decorator below the task's",
+        raise TypeError(
+            f"workers would run the task {name_of(function)} without its lock;"
+            " put the lock's decorator below the task's"
         )
-    elif inspect.isclass(decorated):
-        warn_once(
-            decorated,
-            "%s is a class, so the lock covers only its constructor, and the decorator returns a"
-            " function in its place; decorate its methods instead",
+    if inspect.isclass(decorated):
+        raise TypeError(
+            f"{name_of(decorated)} is a class, so the lock would cover only its constructor;"
+            " decorate its methods instead"
         )
 
 

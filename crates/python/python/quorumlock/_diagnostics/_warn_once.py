@@ -18,6 +18,11 @@ def warn_once(function: object, message: str) -> None:
         log.warning(message, name)
 
 
+def name_of(function: object) -> str:
+    """Returns the name of what the application wrote, beneath any wrappers."""
+    return _identify(function)[0]
+
+
 def _identify(function: Any) -> tuple[str, object]:
     """Returns the name and the code of what the application wrote, beneath any wrappers."""
     function = inspect.unwrap(function)

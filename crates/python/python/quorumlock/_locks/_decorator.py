@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
-from .._diagnostics._misplaced import warn_if_misplaced
+from .._diagnostics._misplaced import refuse_if_misplaced
 from .._diagnostics._streaming import RECIPES, warn_if_streamed
 from .._options._arguments import wrong_type
 from ._held import Held
@@ -57,13 +57,29 @@ def _require_success(future: asyncio.Future[Any] | Future[Any]) -> None:
         raise TypeError(message) from failure
 
 
+class Decorator:
+    """The result of `Redlock.locked`. Unlike a function, it cannot pass for a true answer."""
+
+    def __init__(self, apply: Callable[[Any], Any]) -> None:
+        self._apply = apply
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        return cast(Callable[P, T], self._apply(function))
+
+    def __bool__(self) -> bool:
+        raise TypeError(
+            "locked() returns a decorator, which is neither true nor false; to hold the lock, use"
+            " `with redlock.lock(name):`, and to look at it, `redlock.status(name).state`"
+        )
+
+
 def decorate(function: Callable[P, T], lock_for: Callable[..., "Lock"]) -> Callable[P, T]:
     if not callable(function):
         raise wrong_type("the decorated object", "a function", function)
     for layer in (function, inspect.unwrap(function)):
         if inspect.isgeneratorfunction(layer) or inspect.isasyncgenfunction(layer):
             raise TypeError(_GENERATOR)
-    warn_if_misplaced(function)
+    refuse_if_misplaced(function)
 
     async def call_async(*args: P.args, **kwargs: P.kwargs) -> Any:
         return await _call_async(lock_for(*args, **kwargs), function, args, kwargs)

@@ -1,9 +1,10 @@
 """A lock that has been acquired."""
 
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Generic, cast
 
-from .._diagnostics._monitor import Watch, log
+from .._diagnostics._monitor import Watch
 from .._errors import Failure, LockLost, from_native
 from .._native import Operation
 from .._options._arguments import Duration, Name, duration
@@ -62,6 +63,7 @@ class Held(Generic[Fence]):
         """The fencing token of the first resource, if the lock is fenced.
 
         Present it to the resource before you read what decides a write, and with every write.
+        For several resources, use `fences`: each has a token of its own.
         """
         return cast(Fence, next(iter(self.fences.values()), None))
 
@@ -75,6 +77,15 @@ class Held(Generic[Fence]):
     def fence_may_repeat(self) -> bool:
         """Whether so many masters lost their counters that the token may have been used before."""
         return self._guard.fence_may_repeat()
+
+    @property
+    def period_start(self) -> datetime | None:
+        """When the period of a `once_per` job starts, in UTC; `None` for any other lock.
+
+        All hosts agree on it, so with the job's name it can serve as an idempotency key.
+        """
+        seconds = self._guard.period_start()
+        return None if seconds is None else datetime.fromtimestamp(seconds, UTC)
 
     @property
     def slot(self) -> int | None:
@@ -116,13 +127,15 @@ class Held(Generic[Fence]):
     def release(self) -> None:
         """Releases the lock. Repeating the call is harmless.
 
-        A reentrant lock stays held for as long as another block is inside it. Inside a
-        `once_per` block this logs a warning, since another client can then repeat the job.
+        A reentrant lock stays held for as long as another block is inside it.
+
+        Inside a `once_per` block this raises `RuntimeError` and keeps the lock, since another
+        client could repeat the job. With `at_most_once` it is harmless, and allowed.
 
         Raises `LockLost` if it was not held until now, or `NoQuorum` if too few masters have
         confirmed the release, which then continues in the background.
         """
-        self._warn_if_unrecorded()
+        self._refuse_if_unrecorded()
         try:
             wait(self._start_release())
         except LockLost as loss:
@@ -131,21 +144,21 @@ class Held(Generic[Fence]):
 
     async def release_async(self) -> None:
         """As `release`. Once started, the release continues even if the task is cancelled."""
-        self._warn_if_unrecorded()
+        self._refuse_if_unrecorded()
         try:
             await wait_async(self._start_release())
         except LockLost as loss:
             self._watch.report(loss)
             raise
 
-    def _warn_if_unrecorded(self) -> None:
+    def _refuse_if_unrecorded(self) -> None:
         """Deferring the release instead could deadlock a program that relies on it."""
         request = self._watch.request
         if request.is_periodic and not request.at_most_once and self.is_held:
-            log.warning(
-                "the lock on %s was released inside its once_per block, before the period is"
-                " recorded, so another client can repeat the job; leave the release to the block",
-                request,
+            raise RuntimeError(
+                f"the lock on {request} cannot be released inside its once_per block: its period"
+                " is not recorded yet, so another client could repeat the job; leave the release"
+                " to the block"
             )
 
     def _loss(self) -> Failure | None:

@@ -31,6 +31,8 @@ class Lock(Generic[Fence]):
     Threads and tasks can share one, and each use is an acquisition of its own. So a holder that
     asks again waits for itself, unless both requests have `reentrant=True`.
 
+    It holds nothing until it is entered, so `if` on it raises `TypeError`.
+
     Once a loss is noticed, an `async with` body is cancelled, and leaving either kind of block
     raises `LockLost`. An exception from the body takes precedence and gets the loss as a note.
     """
@@ -44,6 +46,13 @@ class Lock(Generic[Fence]):
 
     def __repr__(self) -> str:
         return f"<quorumlock.Lock {self._request.names!r}>"
+
+    def __bool__(self) -> bool:
+        raise TypeError(
+            "lock() returns a request, which holds nothing yet and is neither true nor false; use"
+            " `with redlock.lock(name, wait=0):`, which raises LockHeld if it is taken. To test"
+            " an optional request, write `is not None`"
+        )
 
     def __reduce__(self) -> tuple[object, ...]:
         return Lock, (self._connection, self._request)

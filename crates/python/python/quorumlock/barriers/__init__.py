@@ -56,8 +56,9 @@ _FENCE_IN = "/*NO LOAD BALANCE*/ SELECT quorumlock.fence({}, {}, {}, {})"
 _ONCE = "/*NO LOAD BALANCE*/ SELECT first, result FROM quorumlock.once({}, {})"
 _STORE = "/*NO LOAD BALANCE*/ SELECT quorumlock.store({}, {})"
 _STILL_HELD = (
-    " (hint: the lock is still held; if a service with another prefix or other masters uses this"
-    " name, pass namespace=)"
+    " (hint: the lock is still held. If a service with another prefix or other masters uses this"
+    " name, pass namespace=. If the masters were recreated or have lost their counters, continue"
+    " above the newer token with `quorumlock raise-fence NAME --seen TOKEN`)"
 )
 
 
