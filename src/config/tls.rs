@@ -115,7 +115,8 @@ pub(crate) fn explain_tls_error(error: &str) -> Option<&'static str> {
          subjectAltName, which makes it version 3"
     } else if has(&["UnknownIssuer", "certificate: BadSignature"]) {
         "the server's certificate was issued by an unknown authority; trust that authority's \
-         certificate, as with `Tls::authorities`, or pin the server's in the URL"
+         certificate, as with `Tls::authorities`, or pin the server's in the URL. Given authorities \
+         replace the system's, so include those of your other servers"
     } else if has(&["not valid for any names"]) {
         "the server's certificate has no subjectAltName, and its common name does not count; issue \
          it again with subjectAltName=DNS:HOST or IP:ADDRESS"

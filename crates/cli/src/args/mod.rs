@@ -92,7 +92,7 @@ pub(crate) struct Globals {
     /// QUORUMLOCK_CONNECT_TIMEOUT]
     #[arg(long, global = true, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) connect_timeout: Option<Duration>,
-    /// Trust this certificate authority for rediss:// (a PEM file) [variable: QUORUMLOCK_TLS_CA]
+    /// Trust the authorities in this PEM file, instead of the system's [variable: QUORUMLOCK_TLS_CA]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
     /// Present this client certificate (a PEM file) [variable: QUORUMLOCK_TLS_CERT]

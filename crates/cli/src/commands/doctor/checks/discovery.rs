@@ -105,7 +105,7 @@ fn unusable(master: &Master, peer: &Peer, who: &str, error: &QueryError) -> Prob
     let fix = match error.kind {
         _ if error.reason == Some(Reason::ExpiredServerCertificate) => RENEW_CERTIFICATE,
         FaultKind::Untrusted => {
-            "Trust every server of the group: give its authority with --tls-ca, or add a tls_fingerprint= for each certificate to the URL."
+            "Trust every server of the group: give its authority with --tls-ca, or add a tls_fingerprint= for each certificate to the URL. The file of --tls-ca replaces the system's authorities, so include those of all masters."
         }
         FaultKind::Auth | FaultKind::NoPermission => {
             "Give it the same user, password and permissions as the others."

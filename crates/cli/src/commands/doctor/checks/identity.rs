@@ -51,7 +51,7 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
                 "Give every client the same prefix with a hash tag. If others already lock on this Cluster, use theirs; otherwise choose one, such as --prefix '{locks}:'."
             }
             _ if error.reason == Some(Reason::SystemAuthorities) => {
-                "Repair that file, or trust the certificate's authority with --tls-ca."
+                "Repair that file, or trust the certificate's authority with --tls-ca. Its file replaces the system's authorities, so include those of all masters."
             }
             FaultKind::NoPrimary => {
                 "Start the Sentinels or cluster nodes that the URL lists, or check the network path to them."
@@ -64,7 +64,7 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
                 "Correct the URL: its scheme, port, group name or database number. All clients need the same."
             }
             FaultKind::Untrusted => {
-                "Trust the certificate's authority with --tls-ca, or pin it with ?tls_fingerprint= in the URL."
+                "Trust the certificate's authority with --tls-ca, or pin it with ?tls_fingerprint= in the URL. The file of --tls-ca replaces the system's authorities, so include those of all masters."
             }
             FaultKind::Server | FaultKind::Loading | FaultKind::Busy => {
                 "The server is running: resolve its error."
