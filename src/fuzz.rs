@@ -56,7 +56,7 @@ fn check_acquisition_reply(answer: &Result<Value, Fault>, keys: &Keys, grant: &V
     let granted = matches!(parse::acquired(answer, keys), Ok(Acquired::Granted));
     assert_eq!(granted, answer.as_ref().ok() == Some(grant));
     match parse::counted(answer, keys) {
-        Ok(Acquired::Counted(fences)) => assert_eq!(fences.len(), keys.as_slice().len()),
+        Ok(Acquired::Counted { counters, .. }) => assert_eq!(counters.len(), keys.as_slice().len()),
         Ok(Acquired::Denied { place }) => assert!(place < keys.as_slice().len()),
         Ok(Acquired::Granted | Acquired::Joined { .. }) => {
             unreachable!("a fenced grant has numbers")

@@ -30,6 +30,8 @@ pub const RECORD_KEYS: [&str; 4] = [LINEAGE_KEY, REPAIR_KEY, WITNESS_KEY, CAUSE_
 
 pub(crate) const CHANNEL_PREFIX: &[u8] = b"quorumlock:free:";
 pub(crate) const FLOOR_PREFIX: &str = "quorumlock:floor:";
+/// Exists on a master whose floors are created as they are needed.
+pub(crate) const FLOOR_FLAG_KEY: &str = "quorumlock:floor:all";
 /// Matches counters, their notes, and floors.
 pub(crate) const FENCING_PATTERN: &str = "quorumlock:f*";
 pub(crate) const PERIOD_PATTERN: &str = "quorumlock:done:*";
@@ -53,10 +55,6 @@ pub fn note_of(key: &[u8]) -> Vec<u8> {
 /// The key under which one of the [`RECORD_KEYS`] is stored if it is about `prefix` alone.
 pub(crate) fn prefixed_record_of(name: &str, prefix: &[u8]) -> Vec<u8> {
     note_of(&[prefix, name.as_bytes()].concat())
-}
-
-pub(crate) fn floor_key(index: u32) -> Vec<u8> {
-    format!("{FLOOR_PREFIX}{index}").into_bytes()
 }
 
 /// The key that says who holds `key`.

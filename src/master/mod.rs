@@ -15,7 +15,7 @@ mod net;
 mod quoted;
 pub(crate) mod restart;
 
-pub(crate) use commands::counters::{raise, restore, spread};
+pub(crate) use commands::counters::{Floors, raise, restore, spread};
 pub(crate) use commands::entry::Entry;
 pub use commands::entry::KeyState;
 pub use commands::holder::Holder;

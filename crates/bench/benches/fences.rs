@@ -1,4 +1,4 @@
-//! The memory that a million distinct fenced names leave on a master with bounded storage.
+//! The memory that a million distinct fenced names leave on a new master with default settings.
 //!
 //! `--check` exits with 1 if a limit is missed.
 
@@ -30,9 +30,8 @@ async fn lock_each(redlock: Redlock, task: u32) -> u32 {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let server = Server::start();
+    let server = Server::builder().undeclared().start().unwrap();
     let redlock = Redlock::connect([server.url()]).await.unwrap();
-    redlock.bound_fence_storage().await.unwrap();
     let tasks: JoinSet<_> = (0..TASKS)
         .map(|task| lock_each(redlock.clone(), task))
         .collect();

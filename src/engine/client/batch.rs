@@ -15,7 +15,7 @@
 use super::Link;
 use super::operations::Id;
 use crate::engine::shared::Claim;
-use crate::master::commands::counters::acquire_floored;
+use crate::master::commands::counters::{Floored, acquire_floored};
 use crate::master::commands::ledger::{self, Action};
 use crate::master::commands::parse::{self, Acquired, into_result};
 use crate::master::commands::{entry, holder};
@@ -42,9 +42,9 @@ pub(crate) enum Command {
         ttl_ms: u64,
         /// A grant counts only if this check succeeds after it (R25).
         check: Option<Arc<AdmissionCheck>>,
-        /// The attempt is fenced, and the connection may access the floors of bounded fencing
+        /// Set if the attempt is fenced, and the connection may access the floors of bounded fencing
         /// storage (see `master::counters`).
-        floored: bool,
+        floored: Option<Box<Floored>>,
     },
     /// Sets the keys on a master that lacks them, without a vote. A writer's mark is set with this
     /// command too.
@@ -204,8 +204,11 @@ impl Request {
         }
     }
 
-    pub(super) fn is_floored(&self) -> bool {
-        matches!(self.command, Command::Acquire { floored: true, .. })
+    pub(super) fn floored(&self) -> Option<&Floored> {
+        match &self.command {
+            Command::Acquire { floored, .. } => floored.as_deref(),
+            _ => None,
+        }
     }
 
     /// Its share of a connection's backlog: one, and one more per kilobyte of keys.
@@ -215,6 +218,9 @@ impl Request {
 
     pub(super) fn parse(&self, result: Result<Value, Fault>) -> Reply {
         match &self.command {
+            Command::Acquire { claim, .. } if self.floored().is_some() => {
+                Reply::Acquired(parse::floored(&result, &claim.keys))
+            }
             Command::Acquire { claim, .. } => {
                 Reply::Acquired(claim.primitive.parse(&result, &claim.keys))
             }
@@ -259,7 +265,7 @@ impl Request {
         same_arguments
             && same_check
             && self.needs_confirmation() == other.needs_confirmation()
-            && self.is_floored() == other.is_floored()
+            && self.floored() == other.floored()
             && self.alone == other.alone
             && self.held.is_some() == other.held.is_some()
             && self.claim().map(Arc::as_ptr) == other.claim().map(Arc::as_ptr)
@@ -371,9 +377,9 @@ impl Request {
 
     fn encode_call(&self, server: DeleteCommand, ledger: Option<&[u8]>, out: &mut Vec<Cmd>) {
         let cmd = match &self.command {
-            Command::Acquire { claim, ttl_ms, .. } => match self.is_floored() {
-                true => acquire_floored(&claim.keys, &claim.token, *ttl_ms),
-                false => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
+            Command::Acquire { claim, ttl_ms, .. } => match self.floored() {
+                Some(floored) => acquire_floored(&claim.keys, &claim.token, *ttl_ms, floored),
+                None => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
             },
             Command::Recreate { claim, ttl_ms } => {
                 claim.primitive.recreate(&claim.keys, &claim.token, *ttl_ms)

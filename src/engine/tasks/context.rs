@@ -6,7 +6,7 @@ use crate::engine::client::{
     Client, Command, Counters, Encoded, Link, Links, Replay, ReplyTo, Status, Voter,
 };
 use crate::engine::shared::{Acquire, Claim, Core, LockState, until};
-use crate::master::{Connected, Endpoint, Fault, FaultKind, Group, NotifyMode};
+use crate::master::{Connected, Endpoint, Fault, FaultKind, Floors, Group, NotifyMode};
 use crate::quorum::{Members, Moment, QuorumConfig};
 use crate::sys::clock;
 use futures_util::FutureExt;
@@ -189,6 +189,12 @@ impl TaskContext {
     /// How `master` is replicated.
     pub(super) fn group(&self, master: usize) -> &Group {
         &self.core.settings.groups[master]
+    }
+
+    /// The floors of `master`, if this user may access them.
+    pub(super) fn floors(&self, master: usize) -> Option<&Floors> {
+        let may_access = self.links()[master].floors;
+        may_access.then(|| self.group(master).floors())
     }
 
     pub(super) fn connect_deadline(&self) -> Moment {

@@ -10,13 +10,12 @@
 use super::repair::Repairs;
 use crate::answer::Answer;
 use crate::engine::client::Replay;
-use crate::master::commands::counters::{
-    FLOORS, create_floors, floor_of, move_into_floors, parse_counter,
-};
+use crate::master::commands::counters::{FLOORS, create_floors, move_into_floors, parse_counter};
 use crate::master::commands::parse::{self, into_result};
 use crate::master::commands::scan::Page;
 use crate::master::restart::marker::{evicts, info, number};
-use crate::master::{Fault, FaultKind, Key, ask, floor_key};
+use crate::master::restart::repair::StorageMark;
+use crate::master::{Fault, FaultKind, Floors, Key, REPAIR_KEY, ask};
 use crate::quorum::MAX_TIMEOUT;
 use futures_util::future::join_all;
 
@@ -63,21 +62,28 @@ impl Repairs {
         Ok(page)
     }
 
-    fn check_floors(&self, master: usize) -> Result<(), Fault> {
-        let link = &self.engine.links()[master];
-        link.check(Replay::Never)?;
-        if link.floors {
-            return Ok(());
+    pub(super) fn check_floors(&self, master: usize) -> Result<&Floors, Fault> {
+        self.engine.links()[master].check(Replay::Never)?;
+        if let Some(floors) = self.engine.floors(master) {
+            return Ok(floors);
         }
         let detail = "bounded fencing storage needs the permission ~quorumlock:floor:* and an unsharded server";
         Err(Fault::with_detail(FaultKind::NoPermission, detail))
     }
 
+    /// Whether `master` has bounded storage, or gets it at the first fenced lock.
     pub(super) async fn is_bounded(&self, master: usize) -> Option<bool> {
-        self.check_floors(master).ok()?;
-        let read = ask(&[b"GET", &floor_key(0)]);
-        let floor = self.engine.query(master, read).await;
-        Some(parse_counter(&floor.ok()?).ok()?.is_some())
+        let floors = self.check_floors(master).ok()?;
+        let record = self.engine.group(master).key(REPAIR_KEY);
+        let reads = [floors.at(0), floors.flag(), record].map(|key| ask(&[b"GET", &key]));
+        let replies = self.engine.query_many(master, reads.into()).await.ok()?;
+        let [floor, flag, record] = &replies[..] else {
+            return None;
+        };
+
+        let has_floors = parse_counter(floor).ok()?.is_some() || parse::bytes(flag).is_some();
+        let record = parse::bytes(record).unwrap_or_default();
+        Some(has_floors || StorageMark::split(record).1.is_some())
     }
 
     /// Migrates all masters, or none if one is down, lacks a permission or would be filled.
@@ -140,8 +146,9 @@ impl Repairs {
     }
 
     async fn bound(&self, master: usize, first: FirstStep) -> Result<(), Fault> {
+        let floors = self.engine.group(master).floors();
         if matches!(first, FirstStep::FreeMemory) {
-            let spares_floor_0 = |lock: &Key| floor_of(lock) != floor_key(0);
+            let spares_floor_0 = |lock: &Key| floors.of(lock) != floors.at(0);
             self.clear_counters(master, spares_floor_0).await?;
         }
 
@@ -149,7 +156,7 @@ impl Repairs {
         // last, since it stands for all in `is_bounded`.
         for request in (0..FLOORS / FLOORS_PER_REQUEST).rev() {
             let start = request * FLOORS_PER_REQUEST;
-            let create = create_floors(start..start + FLOORS_PER_REQUEST);
+            let create = create_floors(start..start + FLOORS_PER_REQUEST, floors);
             self.engine.query(master, create).await?;
         }
 
@@ -166,10 +173,11 @@ impl Repairs {
     async fn clear_counters(
         &self,
         master: usize,
-        is_wanted: fn(&Key) -> bool,
+        is_wanted: impl Fn(&Key) -> bool,
     ) -> Result<(), Fault> {
         let engine = &self.engine;
         let prefix = &engine.core.settings.prefix;
+        let group = engine.group(master);
 
         // Notes are obsolete on a master that is known to have all its counters.
         let needs_notes = match self.admission.readmission(master) {
@@ -180,9 +188,12 @@ impl Repairs {
         let mut cursor = 0;
         loop {
             let mut page = self.scan_fences(master, cursor, prefix).await?;
-            page.locks.retain(is_wanted);
+            page.locks
+                .retain(|lock| group.serves(lock) && is_wanted(lock));
             if !page.locks.is_empty() {
-                engine.query(master, move_into_floors(&page.locks)).await?;
+                engine
+                    .query(master, move_into_floors(&page.locks, group.floors()))
+                    .await?;
             }
 
             let obsolete = page.notes.iter().filter(|_| !needs_notes);

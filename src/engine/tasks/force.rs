@@ -65,13 +65,13 @@ pub(super) async fn force_release(
     answers
 }
 
-/// Raises the fencing counter of `key` to at least `value` on every master that answers.
+/// Raises the fencing counter of `key` to at least `value` on every master that answers. That makes
+/// it permanent, since its floor would move other names.
 pub(super) async fn raise_counter(engine: &TaskContext, key: Key, value: Fence) -> Vec<Answer> {
     engine.reachable().await;
     let keys = Keys::One(key);
     let all = engine.core.all_masters();
-    let raise =
-        |master: usize| Command::one(spread(&keys, &[(0, value)], engine.links()[master].floors));
+    let raise = |_| Command::one(spread(&keys, &[(0, value)], None));
     let results = gather(engine, all, Replay::Always, engine.core.timeout(), raise).await;
     results.iter().map(parse::raised).map(Answer::of).collect()
 }

@@ -199,6 +199,13 @@ impl Maintenance {
             false => &[Write::AdmitByHand],
         };
 
+        let is_unmarked = |master| {
+            state
+                .snapshot(master)
+                .is_some_and(|it| it.observation().marker.is_none())
+        };
+        let is_unused = self.engine.core.all_masters().iter().all(is_unmarked);
+
         let change = async |master, old: &Snapshot| {
             if !is_stated {
                 self.check_max_ttl(old)?;
@@ -213,6 +220,15 @@ impl Maintenance {
                 .map(|write| Order::new(*write, None, &editor.config()));
             let apply = |old, order| state.edit(master, order, &old).unwrap_or(old);
             let new = orders.fold(old.clone(), apply);
+
+            if let Some(marker) = new.observation().marker
+                && is_unused
+                && old.observation().marker.is_none()
+                && marker.since <= ServerTime::LONG_AGO
+                && let Some(marker) = self.repairs.vouch_for_new(master, marker).await?
+            {
+                return Ok(new.with_marker(marker));
+            }
 
             match new.observation().marker {
                 Some(marker)

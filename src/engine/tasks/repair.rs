@@ -17,6 +17,7 @@ mod jump;
 mod periods;
 mod room;
 mod share;
+mod storage;
 mod transfer;
 mod unmarked;
 
@@ -28,7 +29,7 @@ use crate::engine::client::Command;
 use crate::engine::shared::{Core, Membership, RepairReport, until};
 use crate::master::commands::parse;
 use crate::master::commands::scan::Page;
-use crate::master::restart::repair::{Repaired, admission_of, earlier_floor};
+use crate::master::restart::repair::{Repaired, StorageMark, admission_of, earlier_floor};
 use crate::master::{Fault, FaultKind, REPAIR_KEY, Reason, ask, swap, swapped, time_or_own};
 use crate::quorum::{Fence, Marker, Moment, RepairStep, RestartPolicy, ServerTime};
 use crate::sys::clock;
@@ -40,7 +41,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 
 /// The backoff after a repair that failed or that another client is making.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
@@ -73,6 +74,12 @@ pub(super) struct Repairs {
     complete: RefCell<BTreeMap<usize, Arc<str>>>,
     /// The highest clock floor in their records.
     pub(super) floor: Cell<Option<Fence>>,
+    /// For each master whose storage was read, its admission at that time, and whether that is bounded.
+    storage: RefCell<BTreeMap<usize, (Arc<str>, bool)>>,
+    /// Some master has shown that the deployment has had bounded storage from its start.
+    is_marked: Cell<bool>,
+    /// For each master, locked while it gets that storage, so that a burst of attempts does so once.
+    bounding: Vec<Mutex<()>>,
     enabled: Cell<bool>,
     pub(super) running: Cell<bool>,
     wake: Notify,
@@ -85,6 +92,14 @@ impl Repairs {
             admission: Rc::clone(admission),
             complete: RefCell::default(),
             floor: Cell::new(None),
+            storage: RefCell::default(),
+            is_marked: Cell::new(false),
+            bounding: admission
+                .engine
+                .endpoints
+                .iter()
+                .map(|_| Mutex::default())
+                .collect(),
             enabled: Cell::new(false),
             running: Cell::new(false),
             wake: Notify::new(),
@@ -113,8 +128,13 @@ impl Repairs {
             );
         }
 
-        let [shared, prefixed] =
-            [0, 1].map(|index| Repaired::parse(parse::bytes(records.get(index)?)?, admission));
+        // Without the floors, this user cannot read the counters that a marked record vouches for.
+        let has_floors = self.engine.floors(master).is_some();
+        let is_usable = |record: &&[u8]| has_floors || StorageMark::split(record).1.is_none();
+        let [shared, prefixed] = [0, 1].map(|index| {
+            let record = parse::bytes(records.get(index)?).filter(is_usable)?;
+            Repaired::parse(record, admission)
+        });
         let own = prefixed.max(shared);
         own.inspect(|repaired| self.set_complete(master, admission, *repaired));
 
@@ -140,14 +160,24 @@ impl Repairs {
 
     /// `None` if the master fails to answer, which must not be taken for a loss.
     async fn read_records(&self, master: usize) -> Option<Vec<Value>> {
-        let reads = repair_reads(&self.engine.core, master);
-        let records = self.engine.query_many(master, reads.into()).await.ok()?;
+        let admission = self.admission.readmission(master);
+        let reads = repair_reads(&self.engine.core, master).into_iter();
+        let reads = reads.chain(self.flag_read(master)).collect();
+        let mut records = self.engine.query_many(master, reads).await.ok()?;
         let is_answer = |record: &Value| {
             parse::into_result(Some(record.clone()))
                 .err()
                 .is_none_or(|fault| fault.is_unsupported())
         };
-        records.iter().all(is_answer).then_some(records)
+        if !records.iter().all(is_answer) {
+            return None;
+        }
+
+        let flag = records.split_off(records.len().min(2));
+        if let Some(admission) = admission {
+            self.handle_storage(master, &admission, records.first(), flag.first());
+        }
+        Some(records)
     }
 
     pub(super) async fn is_repaired(&self, master: usize, admission: &Arc<str>) -> bool {
@@ -332,6 +362,10 @@ impl Repairs {
             return check_voter().map(|()| true);
         }
 
+        if self.is_marked.get() {
+            self.check_floors(target)?;
+        }
+
         // The counters count as lost only if every master has answered: a silent one may have them.
         let intact = sources.iter().flatten().filter(|it| it.has_all_counters());
         let is_lost = sources.iter().all(Option::is_some)
@@ -372,14 +406,23 @@ impl Repairs {
     }
 
     /// Compare-and-set of a record; `arguments` is `[expected, new]`, or empty to read. Returns
-    /// whether it wrote, and the record afterwards.
+    /// whether it wrote, and the record afterwards. The new one gets any [`StorageMark`] that is due.
     async fn swap_record(
         &self,
         master: usize,
         arguments: &[&[u8]],
     ) -> Result<(bool, Vec<u8>), Fault> {
         let key = self.engine.core.written_record_key(master, REPAIR_KEY);
-        let reply = self.engine.query(master, swap(&[key], arguments)).await?;
+        let admission = self.admission.admission(master).unwrap_or_default();
+        let write = match arguments {
+            [old, new] if self.needs_mark(old, &admission) => {
+                let mark = StorageMark::split(old).1.unwrap_or(StorageMark::New);
+                swap(&[key], &[old, &mark.after(new)])
+            }
+            _ => swap(&[key], arguments),
+        };
+
+        let reply = self.engine.query(master, write).await?;
         let (wrote, [record, ..]) = swapped(&reply)?;
         Ok((wrote, record))
     }

@@ -3,7 +3,8 @@
 //! Until a master is [repaired](super::repair), this happens per resource, when a fenced attempt
 //! needs it. Unless tokens may repeat, a restoration leaves a *note* on the master: a key that
 //! holds the master's admission (see `admission.rs`), so that other clients can trust the counter
-//! too. With too few intact masters, the counter jumps to the clock (see `repair/jump.rs`).
+//! too. It expires unless the name has a permanent counter already, so one-off names leave none.
+//! With too few intact masters, the counter jumps to the clock (see `repair/jump.rs`).
 //!
 //! Invariants:
 //! 1. Only masters whose quarantine is over are restored, so every attempt from before the data
@@ -12,17 +13,19 @@
 
 mod plan;
 
-use self::plan::{Plan, Readings};
+use self::plan::{Note, Plan, Readings};
 use super::TaskContext;
 use super::admission::AdmissionDriver;
 use super::repair::{Repairs, repair_reads};
 use crate::engine::client::{Command, Counters, Replay};
+use crate::engine::shared::until;
 use crate::master::commands::counters::storage_of;
 use crate::master::commands::parse;
 use crate::master::restart::repair::earlier_floor;
 use crate::master::{Key, Keys, ask, note_of, time_or_own};
 use crate::quorum::{Members, Moment, ServerTime};
 use crate::sys::clock;
+use futures_util::future::join_all;
 use redis::Value;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -37,6 +40,13 @@ const GRACE: Duration = Duration::from_millis(10);
 
 /// For each master and key: the admission that it was restored for, and whether tokens may repeat.
 type RestoredCounters = BTreeMap<(usize, Key), (Arc<str>, bool)>;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    BeforeAttempt,
+    /// For the masters that were too slow. A counter may now be the attempt's own.
+    BesideAttempt,
+}
 
 pub(super) struct Restorer {
     engine: Rc<TaskContext>,
@@ -69,14 +79,18 @@ impl Restorer {
     ) -> Counters {
         let limit = timeout.min(left);
         self.repairs.enable();
-        let counters = self.restore_with(keys, timeout, limit, GRACE).await;
+        let counters = self
+            .restore_with(keys, timeout, limit, Stage::BeforeAttempt)
+            .await;
         // Otherwise a master that is always slower than the others would never be restored.
         let usable = self.engine.links().usable(clock::now());
         if !usable.without(counters.intact).is_empty() {
             let restorer = Rc::clone(self);
             let keys = keys.clone();
             self.engine.spawn(async move |_| {
-                restorer.restore_with(&keys, timeout, limit, limit).await;
+                restorer
+                    .restore_with(&keys, timeout, limit, Stage::BesideAttempt)
+                    .await;
             });
         }
         counters
@@ -87,7 +101,7 @@ impl Restorer {
         keys: &Keys,
         timeout: Duration,
         limit: Duration,
-        grace: Duration,
+        stage: Stage,
     ) -> Counters {
         let now = clock::now();
         let voters = self.engine.voters();
@@ -102,7 +116,11 @@ impl Restorer {
             deadline: now.plus(limit),
             limit,
             timeout,
-            grace,
+            grace: match stage {
+                Stage::BeforeAttempt => GRACE,
+                Stage::BesideAttempt => limit,
+            },
+            stage,
         };
 
         // Start from what this handle already knows, which usually spares the read. A master is
@@ -111,6 +129,7 @@ impl Restorer {
             intact: voters,
             may_repeat: false,
             floor: self.repairs.floor.get(),
+            bounded: self.bounded(voters),
         };
         let mut trusted = voters;
         for master in voters.iter() {
@@ -126,7 +145,16 @@ impl Restorer {
         }
 
         // A master with a note for every key was restored before. The others are raised now.
-        let readings = run.read(voters, trusted).await;
+        let mut readings = run.read(voters, trusted, true).await;
+        if !readings.unbounded.is_empty() {
+            // A master on which this fails keeps permanent counters for now.
+            let bound = readings
+                .unbounded
+                .iter()
+                .map(|it| self.repairs.bound_new(it));
+            until(run.deadline, join_all(bound)).await;
+            readings = run.read(voters, trusted, false).await;
+        }
         for master in readings.noted.iter() {
             run.accept(master, false, &mut counters);
         }
@@ -143,9 +171,15 @@ impl Restorer {
         // The read may have found a higher floor, and a master may have lost data again meanwhile
         // (invariant 2).
         counters.floor = self.repairs.floor.get();
+        counters.bounded = self.bounded(voters);
         let intact = counters.intact.iter();
         counters.intact = intact.filter(|master| run.is_unchanged(*master)).collect();
         counters
+    }
+
+    fn bounded(&self, masters: Members) -> Members {
+        let is_bounded = |master: &usize| self.repairs.creates_floors(*master);
+        masters.iter().filter(is_bounded).collect()
     }
 }
 
@@ -161,6 +195,7 @@ struct Run<'a> {
     /// The timeout of each request.
     timeout: Duration,
     grace: Duration,
+    stage: Stage,
 }
 
 impl Run<'_> {
@@ -170,6 +205,7 @@ impl Run<'_> {
 
     /// `None` if this master's counters still need restoring; otherwise whether tokens may repeat.
     fn cached(&self, master: usize) -> Option<bool> {
+        self.restorer.repairs.storage(master)?;
         let Some(admission) = &self.restorer.repairs.unrepaired(master) else {
             return Some(false);
         };
@@ -196,17 +232,21 @@ impl Run<'_> {
     }
 
     /// Reads the counters on all `voters`, and the notes on those that are not `trusted`.
-    async fn read(&self, voters: Members, trusted: Members) -> Readings {
+    ///
+    /// With `may_bound`, it leaves out a master whose storage is to be bounded first.
+    async fn read(&self, voters: Members, trusted: Members, may_bound: bool) -> Readings {
         let restorer = self.restorer;
         let engine = &self.restorer.engine;
+        let with_floors = engine.links().matching(|link| link.floors);
         let mut replies = engine.send(voters, Replay::Never, self.timeout, |master| {
             let locks = self.keys.iter().map(|key| &**key);
-            let floors = engine.links()[master].floors;
+            let floors = engine.floors(master);
             let get = |key: Vec<u8>| ask(&[b"GET", &key]);
             let mut reads: Vec<_> = storage_of(locks.clone(), floors).map(get).collect();
             if !trusted.contains(master) {
                 reads.extend(locks.map(note_of).map(get));
                 reads.extend(repair_reads(&engine.core, master));
+                reads.extend(restorer.repairs.flag_read(master));
                 reads.push(ask(&[b"TIME"]));
             }
             Command::Checked(reads, restorer.admission.grant_check(master))
@@ -226,17 +266,30 @@ impl Run<'_> {
                 && let Some(admission) = &self.admissions[master]
             {
                 // The replies are the counters, any floors, one note per key, two repair
-                // records, and the time.
+                // records, any flag, and the time.
                 let time = time_or_own(parse::into_result(values.pop())).ok();
                 readings.clock = readings
                     .clock
                     .max(time.and_then(|time| restorer.repairs.floor_at(time)));
 
+                let flag = values.pop_if(|_| with_floors.contains(master));
                 let records = values.split_off(values.len().saturating_sub(2));
                 let notes = values.split_off(values.len().saturating_sub(self.keys.len()));
+
+                let repairs = &restorer.repairs;
+                repairs.handle_storage(master, admission, records.first(), flag.as_ref());
+                if may_bound && repairs.storage(master).is_none() {
+                    readings.unbounded.insert(master);
+                    if readings.is_first_of_two(engine.quorum_config.quorum()) {
+                        deadline = deadline.min(clock::now().plus(self.grace));
+                    }
+                    continue;
+                }
+
                 readings.earlier = readings.earlier.max(earlier_floor(&records, admission));
                 let is_repaired = self.is_repaired(master, admission, &records, time);
-                intact = readings.record_notes(master, &notes, admission, is_repaired);
+                intact =
+                    readings.record_notes(master, &notes, admission, is_repaired, flag.is_some());
             }
 
             // It may have evicted the latest token, so it is no source for the others.
@@ -246,6 +299,9 @@ impl Run<'_> {
 
             readings.recorded = restorer.repairs.floor.get();
             readings.record(master, &values, &intact);
+            if readings.is_first_of_two(engine.quorum_config.quorum()) {
+                deadline = deadline.min(clock::now().plus(self.grace));
+            }
 
             if let Some(plan) = readings.plan() {
                 // After a loss, the highest surviving counter is worth a longer wait.
@@ -293,9 +349,15 @@ impl Run<'_> {
     async fn raise(&self, plan: &Plan, lost: Members, readings: &Readings) -> Members {
         let engine = &self.restorer.engine;
         let command = |master: usize| {
-            let note = self.admissions[master].as_deref();
-            let note = note.filter(|_| readings.may_note.contains(master));
-            Some((master, plan.raise(self.keys, note)?))
+            let admission = self.admissions[master].as_deref();
+            let note = admission.filter(|_| readings.may_note.contains(master));
+            let note = note.map(|admission| Note {
+                admission,
+                may_last: self.stage == Stage::BeforeAttempt,
+            });
+            let is_bounded = self.restorer.repairs.creates_floors(master);
+            let floors = engine.floors(master);
+            Some((master, plan.raise(self.keys, note, floors, is_bounded)?))
         };
         let targets = Members::from_iter(lost.iter().filter(|master| self.is_unchanged(*master)));
         let commands = BTreeMap::from_iter(targets.iter().filter_map(command));

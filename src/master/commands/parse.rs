@@ -10,7 +10,11 @@ pub(crate) enum Acquired {
     /// All keys were set.
     Granted,
     /// All keys were set, with these fencing counters.
-    Counted(Vec<Fence>),
+    Counted {
+        counters: Vec<Fence>,
+        /// One of them is permanent in bounded storage, and so must not be raised in a floor.
+        bypasses_floors: bool,
+    },
     /// The reader is listed, as one of this many.
     Joined { readers: usize },
     /// The key at this index is held, so none was set.
@@ -43,11 +47,28 @@ pub(crate) fn joined(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acqui
     }
 }
 
-/// Parses the reply to a fenced acquisition.
+/// Parses the reply to a fenced acquisition without floors, whose `INCR` accepts a negative counter.
 pub(crate) fn counted(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acquired, Fault> {
+    match floored(answer, keys)? {
+        Acquired::Counted {
+            bypasses_floors: true,
+            ..
+        } => Err(counter_overflow()),
+        acquired => Ok(acquired),
+    }
+}
+
+/// Parses the reply to [`acquire_floored`](super::counters::acquire_floored).
+pub(crate) fn floored(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acquired, Fault> {
     let fence = |counter: &Value| match counter {
-        Value::Int(number) => u64::try_from(*number).ok().and_then(Fence::new),
+        Value::Int(number) => Fence::new(number.unsigned_abs()),
         _ => None,
+    };
+    let counted = |replies: &[Value]| {
+        Some(Acquired::Counted {
+            counters: replies.iter().map(fence).collect::<Option<_>>()?,
+            bypasses_floors: replies.iter().any(|it| matches!(it, Value::Int(..0))),
+        })
     };
     let refused = |fault: &Fault| fault.clone().of_counters();
     let answer = answer.as_ref().map_err(refused)?;
@@ -57,12 +78,10 @@ pub(crate) fn counted(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acqu
     let acquired = match (answer, keys) {
         (Value::Nil, Keys::One(_)) => Some(Acquired::Denied { place: 0 }),
         (counter @ Value::Int(_), Keys::One(_)) => {
-            let token = fence(counter).ok_or_else(counter_overflow)?;
-            Some(Acquired::Counted(vec![token]))
+            Some(counted(std::slice::from_ref(counter)).ok_or_else(counter_overflow)?)
         }
         (Value::Array(counters), Keys::Set(keys)) if counters.len() == keys.len() => {
-            let tokens: Option<Vec<Fence>> = counters.iter().map(fence).collect();
-            tokens.map(Acquired::Counted)
+            counted(counters)
         }
         (Value::Int(place), Keys::Set(keys)) => {
             let place = usize::try_from(*place)
@@ -195,8 +214,16 @@ mod tests {
         let check = |answer, keys: &Keys, expected: Option<Acquired>| {
             assert_eq!(counted(&answer, keys).ok(), expected, "{answer:?}");
         };
-        let both = Acquired::Counted(fences.to_vec());
-        check(numbers(&[1, 9]), &two(), Some(both));
+        let granted = |counters: &[Fence], bypasses_floors| Acquired::Counted {
+            counters: counters.to_vec(),
+            bypasses_floors,
+        };
+        check(numbers(&[1, 9]), &two(), Some(granted(&fences, false)));
+        check(numbers(&[1, -9]), &two(), None);
+        assert_eq!(
+            floored(&numbers(&[1, -9]), &two()).ok(),
+            Some(granted(&fences, true))
+        );
         check(numbers(&[1]), &two(), None);
         check(numbers(&[1, 0]), &two(), None);
         check(numbers(&[1, 1 << 53]), &two(), None);
@@ -206,7 +233,7 @@ mod tests {
         let second = Acquired::Denied { place: 1 };
         check(Ok(Value::Int(2)), &two(), Some(second));
 
-        let nine = Acquired::Counted(vec![fences[1]]);
+        let nine = granted(&fences[1..], false);
         check(Ok(Value::Int(9)), &one(), Some(nine));
         let denied = Acquired::Denied { place: 0 };
         check(Ok(Value::Nil), &one(), Some(denied));

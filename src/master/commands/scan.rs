@@ -8,10 +8,17 @@ use redis::{Cmd, Value};
 /// Keys per `SCAN`. The script that handles them blocks the server for a few milliseconds.
 const PAGE: u32 = 500;
 
+/// Keys in a sample, which no script handles.
+const SAMPLE: u32 = 10_000;
+
 pub(crate) fn scan(cursor: u64, pattern: &str) -> Cmd {
+    scan_among(PAGE, cursor, pattern)
+}
+
+fn scan_among(count: u32, cursor: u64, pattern: &str) -> Cmd {
     let mut scan = redis::cmd("SCAN");
     scan.arg(cursor).arg("MATCH").arg(pattern);
-    scan.arg("COUNT").arg(PAGE);
+    scan.arg("COUNT").arg(count);
     scan
 }
 
@@ -35,6 +42,11 @@ pub(crate) struct Page {
 impl Page {
     pub(crate) fn scan(cursor: u64) -> Cmd {
         scan(cursor, FENCING_PATTERN)
+    }
+
+    /// A large first page.
+    pub(crate) fn sample() -> Cmd {
+        scan_among(SAMPLE, 0, FENCING_PATTERN)
     }
 
     /// Parses the reply to [`scan`](Self::scan), and keeps the counters and notes under `prefix`.

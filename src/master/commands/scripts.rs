@@ -56,8 +56,9 @@ scripts! {
     /// KEYS: locks, then counters. ARGV: token, TTL. Returns the new counters, or the one-based
     /// index of a conflicting key.
     AcquireAllFenced = "acquire_all_fenced",
-    /// As `AcquireFenced`, with the floor as a third key. It needs no INCR, so that an ACL can
-    /// forbid the two scripts that ignore floors.
+    /// As `AcquireFenced`, with the floor as a third key. Further ARGV: a number that the token must
+    /// exceed, and 1 to create a missing floor. A permanent counter leaves its floor alone, and is
+    /// then returned negated. It needs no INCR, so that an ACL can forbid the two scripts that ignore floors.
     AcquireFloored = "acquire_floored",
     /// The same for `AcquireAllFenced`. KEYS: locks, counters, then floors.
     AcquireAllFloored = "acquire_all_floored",
@@ -102,8 +103,8 @@ scripts! {
     /// KEYS: counters, then optionally floors. ARGV: values. Raises each that is lower. Returns 1 if
     /// all were, otherwise -1.
     Spread = "spread",
-    /// KEYS: counters, then notes. ARGV: values, then the admission that each note records. With a
-    /// TTL for the notes after that, the first keys are floors, which are created even for zero.
+    /// KEYS: counters or floors, then notes. ARGV: values, then the text of each note. With a TTL
+    /// for the notes after that, the first keys are created even for zero.
     Restore = "restore",
     /// KEYS: counters, then floors, then a key that does not exist. Raises each floor, which it creates,
     /// to its counter if that is valid, and deletes the counter if it is permanent. A PEXPIRE of the
@@ -114,6 +115,8 @@ scripts! {
     MaySet = "may_set",
     /// As `MaySet`, but the ACL must allow `CLIENT LIST` too.
     MayList = "may_list",
+    /// As `MaySet`, for `SCAN`.
+    MayScan = "may_scan",
     /// ARGV: nothing, or the expected value of the first key, new values, and optionally the expected
     /// value of the last key. Returns 1 if they were set, followed by the value of each key. A missing
     /// key reads as empty. If the first value stays, as when a link is recorded, it writes on a full

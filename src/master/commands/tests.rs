@@ -12,7 +12,7 @@ const HOUR_MS: i64 = 3_600_000;
 const HEADING: &str = "quorumlock:shared";
 const CHANNEL: &str = "quorumlock:free:";
 
-/// The queue has tests of its own. `Existing`, `MaySet` and `MayList` write nothing.
+/// The queue has tests of its own. `Existing`, `MaySet`, `MayList` and `MayScan` write nothing.
 const SCRIPTS: [Script; 22] = [
     Script::AcquireAll,
     Script::AcquireFenced,

@@ -11,7 +11,7 @@ mod reconnect;
 pub(crate) use confirm::{Confirmation, Survey};
 
 use super::keys::hash_tag;
-use super::{Fault, FaultKind};
+use super::{Fault, FaultKind, Floors};
 use crate::config::Topology;
 use crate::config::group::{GroupConfig, Node};
 use crate::quorum::MARKER_KEY;
@@ -24,6 +24,7 @@ pub(crate) struct Group {
     config: GroupConfig,
     /// In a Cluster, the prefix's hash tag with its braces.
     tag: Vec<u8>,
+    floors: Floors,
     found: Mutex<discovery::Found>,
     /// The address and `run_id` of the latest primary that accepted a connection.
     last_primary: Mutex<Option<(Node, String)>>,
@@ -42,6 +43,7 @@ impl Group {
         Ok(Self {
             config,
             tag: tag.to_vec(),
+            floors: Floors::with_tag(tag),
             found: Mutex::default(),
             last_primary: Mutex::default(),
         })
@@ -74,6 +76,10 @@ impl Group {
     /// The key of a record about the whole master.
     pub(crate) fn key(&self, name: &str) -> Vec<u8> {
         [name.as_bytes(), &self.tag].concat()
+    }
+
+    pub(crate) fn floors(&self) -> &Floors {
+        &self.floors
     }
 
     pub(crate) fn marker_key(&self) -> Vec<u8> {

@@ -52,20 +52,30 @@ pub(super) fn acquire(store: &mut Store, call: &Call<'_>) -> Answer {
     }
 
     let ttl = call.ttl_ms()?;
+    let base = call.args.get(2).map_or(Ok(0), |base| number_of(base))?;
+    let creates_floors = call.args.get(3).is_some_and(|flag| flag == b"1");
+
     let mut tokens = Vec::new();
     for (counter, floor_key) in call.keys[count..].iter().zip(&call.keys[2 * count..]) {
-        let floor = non_negative(store, floor_key)?;
-        let latest = non_negative(store, counter)?.max(floor).unwrap_or(0);
+        let floor = non_negative(store, floor_key)?.or(creates_floors.then_some(0));
+        let latest = non_negative(store, counter)?
+            .max(floor)
+            .unwrap_or(0)
+            .max(base);
         if latest >= largest_token() {
             return Err(counter_overflow());
         }
 
-        // Only a counter that has a floor may expire.
-        if floor.is_some() {
-            set(store, floor_key, latest + 1, None);
+        // Only a counter that has a floor may expire, and a permanent one stays so.
+        let token = latest + 1;
+        let expires = floor.is_some() && store.ms_left(counter) != -1;
+        if expires {
+            set(store, floor_key, token, None);
         }
-        set(store, counter, latest + 1, floor.map(|_| ttl));
-        tokens.push(Value::Int(latest + 1));
+        set(store, counter, token, expires.then_some(ttl));
+
+        let bypasses_floor = floor.is_some() && !expires;
+        tokens.push(Value::Int(if bypasses_floor { -token } else { token }));
     }
 
     for key in locks {
@@ -128,7 +138,7 @@ pub(super) fn restore(store: &mut Store, call: &Call<'_>) -> Answer {
         return Err(ErrorReply::new("ERR too few arguments"));
     };
     let ttl = ttl.first().map(|ttl| number_of(ttl)).transpose()?;
-    // With a TTL, the keys are floors, and a missing one is created even for the value zero.
+    // With a TTL, a missing key is created even for the value zero.
     let missing = if ttl.is_some() { -1 } else { 0 };
     for ((counter, _), value) in call.key_pairs().zip(call.args) {
         let value = number_of(value)?;

@@ -88,7 +88,7 @@ pub(super) fn run(
         Script::Touch => touch(store, call),
         Script::Preflight => Ok(Value::Int(0)),
         Script::Tend => super::ledger::tend(store, call, now),
-        Script::MaySet | Script::MayList | Script::Relist => Ok(Value::Int(1)),
+        Script::MaySet | Script::MayList | Script::MayScan | Script::Relist => Ok(Value::Int(1)),
     }
 }
 

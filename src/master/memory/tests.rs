@@ -11,7 +11,7 @@ use super::super::{
     Subscriber, ask, period_record, primitive_for, raise, restore, spread,
 };
 use super::{Answer, Memory, wire};
-use crate::master::commands::counters::{acquire_floored, floor_of, move_into_floors};
+use crate::master::commands::counters::{Floored, Floors, acquire_floored, move_into_floors};
 use crate::master::merge;
 use crate::quorum::{Fence, Kind, Moment, Readers, ServerTime, Token};
 use quorumlock_masters::{CommandError, Reply, Server, Wire};
@@ -77,12 +77,13 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
         .as_bytes();
     let stored_value = draw.of(&["x", "-3", "0", "2", "9007199254740991", "9007199254740992"]);
     let same = |cmd: Cmd| (cmd.clone(), cmd);
-    let floors = draw.of(&[false, true]);
+    let all_floors = Floors::default();
+    let floors = draw.of(&[None, Some(&all_floors)]);
     match draw.below(23) {
         22 => same(Script::Preflight.eval([name].iter())),
         21 => same(Script::Existing.eval(["a", "b"].iter())),
-        17 | 18 => same(acquire_floored(&set, &token, ttl)),
-        19 | 20 => same(move_into_floors(set.as_slice())),
+        17 | 18 => same(acquire_floored(&set, &token, ttl, &random_floored(draw))),
+        19 | 20 => same(move_into_floors(set.as_slice(), &all_floors)),
         16 => same(period_record(
             name,
             crate::quorum::PeriodStart {
@@ -102,9 +103,13 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
         6 | 7 => same(primitive_for(Kind::Exclusive, &set, false).extend(&set, &token, ttl)),
         8 | 9 => same(primitive_for(Kind::Exclusive, &set, true).acquire(&set, &token, ttl)),
         10 => same(raise(&set, &token, numbers, floors)),
-        11 if restored[0] > restored[1] => {
-            same(restore(&set, &restored[..set.len()], "one 1", floors))
-        }
+        11 if restored[0] > restored[1] => same(restore(
+            &set,
+            &restored[..set.len()],
+            b"one 1",
+            floors,
+            floors.is_some(),
+        )),
         11 => same(spread(&set, numbers, floors)),
         12 => same(match draw.below(4) {
             0 => ask(&[b"RPUSH", name, b"x"]),
@@ -113,6 +118,14 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
             _ => ask(&[b"PEXPIRE", name, b"120000"]),
         }),
         _ => same(ask(&[b"SET", counter, stored_value.as_bytes()])),
+    }
+}
+
+fn random_floored(draw: &mut Draw) -> Floored {
+    Floored {
+        floors: Floors::default(),
+        base: Fence::new(draw.of(&[0, 0, 4])),
+        creates_floors: draw.of(&[false, true]),
     }
 }
 
@@ -128,7 +141,7 @@ fn random_batch(draw: &mut Draw) -> Cmd {
         let fenced = primitive_for(Kind::Exclusive, &key, true);
         match script {
             0 => fenced.acquire(&key, &token, ttl),
-            1 => acquire_floored(&key, &token, ttl),
+            1 => acquire_floored(&key, &token, ttl, &random_floored(draw)),
             2 => fenced.extend(&key, &token, ttl),
             3 => delete(DeleteCommand::Script, &key, &token, NotifyMode::Silent).remove(0),
             _ => delete(DeleteCommand::Script, &key, &token, NotifyMode::Publish).remove(0),
@@ -188,7 +201,7 @@ fn every_command_does_what_it_does_on_a_real_server() {
     let memory = Memory::new(1, || Moment::ZERO);
     let mut draw = Draw(0x5eed_0001);
     let mut seen = std::collections::BTreeSet::new();
-    let floor = String::from_utf8(floor_of(b"a")).unwrap();
+    let floor = String::from_utf8(Floors::default().of(b"a")).unwrap();
     for round in 0..ROUNDS {
         let (ours, theirs) = random_command(&mut draw);
         let (ours, theirs) = (words(&ours), words(&theirs));

@@ -2,7 +2,7 @@
 //!
 //! It is `ADMISSION;complete`, or the admission followed by `;SOURCE=STAGE` for each source.
 //! `ADMISSION;floor F` is complete too, and says that each counter, even a missing one, counts as at
-//! least the *clock floor* F.
+//! least the *clock floor* F. Any of these, or an empty record, can end with a [`StorageMark`].
 //!
 //! An *admission* is the `run_id` and timestamp of a master's restart marker. It changes whenever
 //! the master may have lost data. A source is another master whose counters are copied.
@@ -14,6 +14,34 @@ use std::sync::Arc;
 
 pub(crate) fn admission_of(marker: Marker) -> Arc<str> {
     format!("{} {}", marker.run_id, marker.since.as_millis()).into()
+}
+
+/// Ends the records and notes of a deployment that has had bounded storage from its start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StorageMark {
+    /// It gets that storage at its first fenced lock.
+    New,
+    Bounded,
+}
+
+impl StorageMark {
+    fn suffix(self) -> &'static [u8] {
+        match self {
+            Self::New => b";new",
+            Self::Bounded => b";bounded",
+        }
+    }
+
+    pub(crate) fn after(self, text: &[u8]) -> Vec<u8> {
+        [text, self.suffix()].concat()
+    }
+
+    /// The text before any mark, and the mark.
+    pub(crate) fn split(text: &[u8]) -> (&[u8], Option<Self>) {
+        let strip = |mark: Self| Some((text.strip_suffix(mark.suffix())?, Some(mark)));
+        let marked = [Self::New, Self::Bounded].into_iter().find_map(strip);
+        marked.unwrap_or((text, None))
+    }
 }
 
 /// A finished repair. Of two, the greater one holds.
@@ -34,12 +62,14 @@ impl Repaired {
         let repaired = Self {
             floor: recorded_floor(record),
         };
+        let (record, _) = StorageMark::split(record);
         (repaired.record(admission).as_bytes() == record).then_some(repaired)
     }
 }
 
 /// The clock floor in a record, also in that of an earlier admission.
 pub(crate) fn recorded_floor(record: &[u8]) -> Option<Fence> {
+    let (record, _) = StorageMark::split(record);
     let (_, floor) = str::from_utf8(record).ok()?.split_once(";floor ")?;
     Fence::new(floor.parse().ok()?)
 }

@@ -9,11 +9,13 @@ use super::Check;
 use super::holds::may_overlap;
 use super::roll_calls::{latest_unopposed, time_in_roll_calls};
 use crate::lock::Held;
-use crate::master::counter_of;
+use crate::master::{FLOOR_FLAG_KEY, counter_of};
 use crate::quorum::quorum_of;
 
 /// Within this time after its grant, a token reaches all healthy masters.
 const SPREAD_LIMIT: Millis = 500;
+
+pub(super) const BOUNDED_BY_DEFAULT: &str = "a fencing token on a new deployment with floors";
 
 /// A token is new, and exceeds all earlier ones. If two holders can overlap, it need only exceed
 /// those that were granted before its call began (rule R23).
@@ -37,6 +39,7 @@ pub(super) fn check_fences(
         );
     }
     check_copies(world, history, request, held);
+    check_storage(world, history, request);
     let has_jumped = held.fences().any(|fence| fence.number() > u32::MAX.into());
     if held.fence_may_repeat() || has_jumped {
         check_loss(world, history, request, held, has_jumped);
@@ -111,6 +114,34 @@ fn may_have_lost_a_quorum(world: &World<'_>, history: &History, request: &Reques
         .masters()
         .filter(|(master, _)| health.suspect_since(*master).is_some());
     suspects.count() >= quorum_of(world.plan.masters.min(request.list.len()))
+}
+
+/// Without faults, a new deployment keeps no permanent counter.
+fn check_storage(world: &World<'_>, history: &mut History, request: &Request) {
+    let is_permanent = |key: &[u8]| {
+        let mut stored = world.servers.iter().filter_map(|server| server.string(key));
+        stored.any(|(_, expiry)| expiry.is_none())
+    };
+    let tag = world.tag().trim_end_matches(':');
+    if !request.job.is_fenced() || !is_permanent(format!("{FLOOR_FLAG_KEY}{tag}").as_bytes()) {
+        return;
+    }
+    history.count(BOUNDED_BY_DEFAULT);
+
+    let plan = world.plan;
+    let is_calm = plan.faults.is_empty() && plan.triggers.is_empty() && plan.procedure.is_none();
+    let counter = |name: &String| counter_of(format!("{}{name}", world.tag()).as_bytes());
+    if is_calm
+        && request
+            .names
+            .iter()
+            .any(|name| is_permanent(&counter(name)))
+    {
+        history.fail(
+            Check::Fences,
+            format!("{request:?} left a permanent counter"),
+        );
+    }
 }
 
 /// A quorum has a token when it is granted. Floors are not read, so their plans are left out.

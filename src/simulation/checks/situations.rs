@@ -39,6 +39,7 @@ const OTHERS: &[&str] = &[
     "a completed ChangeList",
     "a completed ChangeMaxTtl",
     "a completed BoundFences",
+    super::fences::BOUNDED_BY_DEFAULT,
 ];
 
 /// The scripts that must have been merged.

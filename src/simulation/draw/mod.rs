@@ -102,6 +102,10 @@ pub(super) fn plan(seed: u64) -> Plan {
         }
     }
     dice.add_resharding(&mut plan);
+
+    // With access to the floors, a new deployment has bounded storage, as the ordinary user's does.
+    let is_new = !plan.declared_new || plan.group.is_some();
+    plan.floors |= is_new && dice.chance(70);
     plan
 }
 

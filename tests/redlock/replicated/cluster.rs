@@ -3,7 +3,7 @@
 use super::replication::assert_locks;
 use super::{KEY, PREFIX, SHORT_MAX_TTL, acquire, admit, admitted, builder, command};
 use crate::fixture::{GROUP_LIMIT, connect_with};
-use crate::restarts::{is_quarantined, until};
+use crate::restarts::{is_quarantined, permanent, until};
 use crate::support::{between_polls, block_on, completes, eventually, secs};
 use crate::waiting::await_waiters_behind;
 use quorumlock::{Fence, Period, Redlock, Released};
@@ -111,6 +111,27 @@ async fn fair_queue(one: &Redlock, cluster: &Cluster) {
     let mut served = waiters.join_all().await;
     served.sort();
     assert!(served.is_sorted_by_key(|(_, place)| *place), "{served:?}");
+}
+
+#[test]
+fn one_off_names_leave_only_floors_with_the_hash_tag() {
+    block_on(async {
+        let cluster = Cluster::start(2);
+        let redlock = admitted(&cluster.url(), LONG).await;
+        for name in 0..20 {
+            let guard = redlock.lock(format!("payment:{name}")).fenced().acquire();
+            guard.await.unwrap().release().await.unwrap();
+        }
+
+        let primary = &cluster[cluster.primary(KEY)];
+        assert_eq!(permanent(primary, "quorumlock:fence:*"), [""; 0]);
+        let floors = permanent(primary, "quorumlock:floor:*");
+        assert!(floors.len() > 1, "{floors:?}");
+        assert!(
+            floors.iter().all(|key| key.ends_with("{locks}")),
+            "{floors:?}"
+        );
+    });
 }
 
 #[test]

@@ -4,9 +4,9 @@ use super::replication::{
     assert_locks, await_acknowledgements, await_replication, forbid_listing, info_has,
     on_redis_7_and_8, restart_empty,
 };
-use super::{admit, admitted, builder, command, wipe};
+use super::{admit, admitted, assert_first_admission, builder, command, wipe};
 use crate::fixture::{GROUP_LIMIT, connect_with};
-use crate::restarts::{is_quarantined, marker, until};
+use crate::restarts::{is_quarantined, until};
 use crate::support::{block_on, eventually, ms, secs};
 use futures_util::future::join_all;
 use quorumlock::Restarts;
@@ -26,7 +26,7 @@ on_redis_7_and_8!(
 /// Checks a new client too, and that the group still has its first admission.
 async fn assert_undisturbed(group: &Group) {
     assert_locks(&connect_with(builder(&group.url(0), TTL)).await).await;
-    assert_eq!(marker(&group[0])[2], "1");
+    assert_first_admission(&group[0]);
 }
 
 async fn a_replica_cannot_store_its_snapshot(settings: ServerBuilder) {

@@ -67,6 +67,12 @@ async fn admitted(url: &str, max_ttl: Duration) -> Redlock {
     connect_with(builder(url, max_ttl)).await
 }
 
+/// A quarantine would have replaced the time of a manual admission, which is in 1970.
+fn assert_first_admission(primary: &Server) {
+    let since = crate::restarts::marker(primary)[2].parse().unwrap();
+    assert!(Duration::from_millis(since) < secs(365 * 86_400), "{since}");
+}
+
 async fn acquire(redlock: &Redlock, resource: &str) -> Guard {
     redlock
         .lock(resource)

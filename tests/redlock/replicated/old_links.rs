@@ -2,7 +2,7 @@
 
 use super::first_use::{has_jumped, is_due};
 use super::replication::{await_acknowledgements, restart_empty};
-use super::{admit, builder, command};
+use super::{admit, assert_first_admission, builder, command};
 use crate::fixture::{GROUP_LIMIT, connect_with};
 use crate::restarts::{is_quarantined, marker, until};
 use crate::support::{block_on, ms, secs};
@@ -103,7 +103,7 @@ fn first_use_a_new_maximum_ttl_and_replica_restarts_cause_no_quarantine() {
         let redlock = connect_with(client(&group, next)).await;
         assert!(!has_jumped(&redlock, GROUP_LIMIT).await);
         assert!(is_due(&redlock).await.unwrap());
-        assert_eq!(marker(&group[0])[2], "1");
+        assert_first_admission(&group[0]);
     });
 }
 

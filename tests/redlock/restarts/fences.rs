@@ -105,7 +105,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     let refused = lock.fenced().try_acquire().await.unwrap_err();
     assert!(first_fault(&refused).contains("counter"), "{refused}");
     assert!(refused.is_unreachable(), "{refused}");
-    let counted = fleet.sent(|request| request.mentions("'NX'"));
+    let counted = fleet.sent(|request| request.mentions("'NX'") && !request.mentions("preflight"));
     assert!(counted.is_empty(), "{counted:?}");
     fleet.heal();
     let guard = fenced(&redlock).await;

@@ -1,6 +1,7 @@
 //! Restart detection, quarantine and counter restoration on real servers (R25, case 2).
 
 mod bounded;
+mod bounded_by_default;
 mod emptied;
 mod evicted;
 mod failover;
@@ -126,6 +127,15 @@ async fn client(fleet: &Fleet) -> Redlock {
     let redlock = builder.connect().await.unwrap();
     redlock.diagnose(Restarts::Guarded).await.unwrap();
     redlock
+}
+
+/// The keys without an expiry that start like `pattern`, which ends with `*`.
+pub(crate) fn permanent(server: &Server, pattern: &str) -> Vec<String> {
+    let keys = server.keys().into_iter();
+    let keys = keys.map(|key| String::from_utf8(key).unwrap());
+    keys.filter(|key| key.starts_with(pattern.trim_end_matches('*')))
+        .filter(|key| server.command(&["PTTL", key]).unwrap().as_int() == Some(-1))
+        .collect()
 }
 
 /// Stores counters for the names `1` to `count`, each with its name as its value.

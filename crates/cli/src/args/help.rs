@@ -459,6 +459,7 @@ Example:
 
 pub(crate) const BOUND_FENCES: &str = "\
 Migrate to fencing counters that expire, so that their storage is bounded.
+A deployment that began with 0.2 or later has that already.
 
 Tokens then continue from 4,096 floors that all names share. This affects every
 prefix and cannot be undone. First grant all users ~quorumlock:floor:*, then

@@ -1,7 +1,7 @@
 //! Replies and broken sockets that come at an awkward moment of a round.
 
 use super::*;
-use crate::master::commands::counters::floor_of;
+use crate::master::Floors;
 
 #[test]
 fn a_failed_raise_blames_no_master_whose_raise_is_unanswered() {
@@ -73,7 +73,7 @@ fn counters_that_are_behind_are_raised_with_their_floors() {
     let mut fixture = Fixture::new(3);
     (0..3).for_each(|master| fixture.client.link_mut(master).floors = true);
     let mut result = fixture.acquire_fenced("a");
-    let floor = String::from_utf8(floor_of(b"a")).unwrap();
+    let floor = String::from_utf8(Floors::default().of(b"a")).unwrap();
 
     assert_eq!(fixture.written(2), 1);
     fixture.exchange(0, &Value::Int(7));

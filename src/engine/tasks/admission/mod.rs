@@ -9,6 +9,7 @@
 
 mod causes;
 mod clearance;
+mod first_use;
 mod holds;
 mod ledger;
 mod markers;
@@ -328,10 +329,14 @@ impl AdmissionDriver {
         if !is_current() {
             return Ok(new);
         }
+        let is_first = self.is_first_marker(master, &old, &new);
         if self.write_marker(master, &old, &new).await? {
             self.report_roll_call(master, &new);
             self.record_cause(master, &new).await;
             self.record_erasure(&new).await;
+            if is_first {
+                self.mark_as_new(master, &old).await;
+            }
             return Ok(new);
         }
 

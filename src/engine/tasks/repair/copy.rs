@@ -6,10 +6,10 @@ use super::Repairs;
 use super::jump::Jump;
 use super::room::Record;
 use crate::engine::client::Command;
-use crate::master::commands::counters::{FLOORS, floor_of, parse_counter};
+use crate::master::commands::counters::{FLOORS, parse_counter};
 use crate::master::commands::entry;
 use crate::master::commands::parse::into_result;
-use crate::master::{Fault, FaultKind, ask, counter_of, floor_key};
+use crate::master::{Fault, FaultKind, ask, counter_of};
 use crate::quorum::{CopyStage, Fence};
 use redis::{Cmd, Value};
 use std::sync::Arc;
@@ -44,7 +44,6 @@ impl<'a> Copier<'a> {
 
     /// Copies one page, and returns the stage after it.
     pub(super) async fn copy(&self, stage: CopyStage) -> Result<CopyStage, Fault> {
-        let engine = &self.repairs.engine;
         let source = self.source;
         let CopyStage::Counters(cursor) = stage else {
             self.copy_floors().await?;
@@ -58,7 +57,6 @@ impl<'a> Copier<'a> {
         let reads = counters.flat_map(|key| entry::read(&key));
         let replies = self.read(reads.collect()).await?;
 
-        let has_floors = engine.links()[self.target].floors;
         let mut records = Vec::new();
         // Each counter has two replies: to GET and to PTTL.
         for (index, reply) in replies.chunks_exact(2).enumerate() {
@@ -86,12 +84,8 @@ impl<'a> Copier<'a> {
 
             // Copy only permanent counters (PTTL is -1). One that expires is covered by its floor.
             if into_result(Some(reply[1].clone()))? == Value::Int(-1) {
-                let lock = &page.locks[index];
-                records.extend(value.map(|value| Record {
-                    key: counter_of(lock),
-                    floor: has_floors.then(|| floor_of(lock)),
-                    value: value.number(),
-                }));
+                let key = counter_of(&page.locks[index]);
+                records.extend(value.map(|value| Record::new(key, value.number())));
             }
         }
 
@@ -101,20 +95,23 @@ impl<'a> Copier<'a> {
 
     async fn copy_floors(&self) -> Result<(), Fault> {
         // If the source had floors that we may not access, the scan would have failed.
-        if !self.repairs.engine.links()[self.source].floors {
+        let engine = &self.repairs.engine;
+        let Some(source) = engine.floors(self.source) else {
             return Ok(());
-        }
+        };
 
-        let keys = || (0..FLOORS).map(floor_key);
+        // The names differ if only one of the two masters is a Cluster.
+        let target = engine.group(self.target).floors();
+        let keys = || (0..FLOORS).map(|index| source.at(index));
         let reads = keys().map(|key| ask(&[b"GET", &key]));
         let replies = self.read(reads.collect()).await?;
 
         let mut floors = Vec::new();
-        for (key, reply) in keys().zip(&replies) {
+        for ((index, key), reply) in (0..).zip(keys()).zip(&replies) {
             let value = parse_counter(reply)?;
             self.repairs
                 .check_jump(self.jump, &key, value.unwrap_or(0))?;
-            floors.extend(value.map(|value| Record::new(key, value)));
+            floors.extend(value.map(|value| Record::new(target.at(index), value)));
         }
         self.write(&floors).await
     }

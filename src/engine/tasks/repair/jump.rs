@@ -50,6 +50,11 @@ impl Repairs {
             return None;
         }
 
+        // Other clients may have issued tokens whose counters have expired.
+        if self.is_marked.get() && self.engine.floors(master).is_none() {
+            return None;
+        }
+
         let earlier = earlier_floor(records, admission);
         let floor = match settings.fence_jump {
             _ if self.unrepaired(master).is_none() => self.floor.get(),

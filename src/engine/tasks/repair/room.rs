@@ -19,19 +19,12 @@ const READS_AT_ONCE: usize = 32;
 #[derive(Clone)]
 pub(super) struct Record {
     pub(super) key: Vec<u8>,
-    /// The key that stands for a missing counter in bounded storage.
-    pub(super) floor: Option<Vec<u8>>,
     pub(super) value: u64,
 }
 
 impl Record {
     pub(super) fn new(key: Vec<u8>, value: u64) -> Self {
-        let floor = None;
-        Self { key, floor, value }
-    }
-
-    fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
-        [&self.key].into_iter().chain(&self.floor)
+        Self { key, value }
     }
 }
 
@@ -71,7 +64,7 @@ impl Repairs {
             result => result?,
         };
 
-        let name_bytes: usize = records.iter().flat_map(Record::keys).map(Vec::len).sum();
+        let name_bytes: usize = records.iter().map(|record| record.key.len()).sum();
         let room = capacity.room_for(records.len() as u64, name_bytes as u64);
         Ok(match room {
             Room::Enough => None,
@@ -113,14 +106,11 @@ impl Repairs {
         let mut lacking = Vec::new();
 
         for batch in records.chunks(READS_AT_ONCE) {
-            let keys = batch.iter().flat_map(Record::keys);
-            let reads = keys.map(|key| ask(&[b"GET", key])).collect();
+            let reads = batch.iter().map(|it| ask(&[b"GET", &it.key])).collect();
             let mut replies = self.engine.query_many(master, reads).await?.into_iter();
 
             for record in batch {
-                let values = Vec::from_iter(replies.by_ref().take(record.keys().count()));
-                let stored = values.iter().find(|value| **value != Value::Nil);
-                if stored.and_then(number_in) < Some(record.value) {
+                if replies.next().as_ref().and_then(number_in) < Some(record.value) {
                     lacking.push(record.clone());
                 }
             }
@@ -129,11 +119,9 @@ impl Repairs {
     }
 }
 
-/// Either all of `records` have a floor, or none.
 fn raise(records: &[Record]) -> Cmd {
     let keys = records.iter().map(|record| &record.key);
-    let floors = records.iter().filter_map(|record| record.floor.as_ref());
-    let mut cmd = Script::Spread.eval(keys.chain(floors));
+    let mut cmd = Script::Spread.eval(keys);
     for record in records {
         cmd.arg(record.value);
     }

@@ -3,9 +3,10 @@
 //! It does no I/O; `quorum::Restoration` decides the values. The parent module explains notes, and
 //! `master::counters` floors.
 
-use crate::master::commands::counters::{floor_of, parse_counter, raise_keys};
+use crate::master::commands::counters::{parse_counter, raise_keys};
 use crate::master::commands::parse;
-use crate::master::{Keys, restore, spread};
+use crate::master::restart::repair::StorageMark;
+use crate::master::{Floors, Keys, restore, spread};
 use crate::quorum::{
     CounterReading, Fence, Members, Restoration, RestoreStep, has_clock_gone_back,
     is_ahead_of_clock,
@@ -16,8 +17,12 @@ use std::time::Duration;
 /// The counters read so far.
 pub(super) struct Readings {
     /// Whether any master has a floor for these keys.
-    bounded: bool,
+    has_floor: bool,
+    /// For each key, whether a master has a counter above its floor, which is therefore permanent.
+    permanent: Vec<bool>,
     pub(super) answered: Members,
+    /// The masters of a new deployment that were left out, because their storage is not bounded yet.
+    pub(super) unbounded: Members,
     /// The masters that lost data, but on which every counter has been restored.
     pub(super) noted: Members,
     /// The masters whose ACL lets us read the notes, and therefore write them.
@@ -37,18 +42,30 @@ pub(super) struct Readings {
 pub(super) struct Plan {
     /// The new minimum of each key's counter.
     numbers: Vec<Option<Fence>>,
-    bounded: bool,
+    has_floor: bool,
+    /// How many of the keys have a permanent counter.
+    permanent: usize,
     /// Too many masters lost data, so a higher token may have been issued.
     pub(super) may_repeat: bool,
     /// Too many masters lost data, so a counter continues at the clock.
     pub(super) jumps: bool,
 }
 
+/// What to record about a restoration.
+#[derive(Clone, Copy)]
+pub(super) struct Note<'a> {
+    pub(super) admission: &'a str,
+    /// Whether a counter that was read shows that its name recurs.
+    pub(super) may_last: bool,
+}
+
 impl Readings {
     pub(super) fn new(masters: usize, keys: usize) -> Self {
         Self {
-            bounded: false,
+            has_floor: false,
+            permanent: vec![false; keys],
             answered: Members::NONE,
+            unbounded: Members::NONE,
             noted: Members::NONE,
             may_note: Members::NONE,
             recorded: None,
@@ -59,17 +76,32 @@ impl Readings {
         }
     }
 
+    /// Whether another reading must follow, and enough masters have answered to prepare it.
+    pub(super) fn is_first_of_two(&self, quorum: usize) -> bool {
+        !self.unbounded.is_empty() && self.answered.len() + self.unbounded.len() >= quorum
+    }
+
     /// Records the notes of a master that lost data, and returns which of its counters are restored.
     ///
-    /// A note is valid only if it names the master's current admission.
+    /// A note is valid only if it names the master's current admission. One with a mark is about a
+    /// floor, so it takes a user who `reads_floors`.
     pub(super) fn record_notes(
         &mut self,
         master: usize,
         notes: &[Value],
         admission: &str,
         repaired: bool,
+        reads_floors: bool,
     ) -> Vec<bool> {
-        let is_intact = |note| repaired || parse::text(note) == Some(admission);
+        let is_valid = |(text, mark): (&[u8], Option<StorageMark>)| {
+            text == admission.as_bytes() && (mark.is_none() || reads_floors)
+        };
+        let is_intact = |note| {
+            repaired
+                || parse::bytes(note)
+                    .map(StorageMark::split)
+                    .is_some_and(is_valid)
+        };
         let intact = Vec::from_iter(notes.iter().map(is_intact));
         if !intact.contains(&false) {
             self.noted.insert(master);
@@ -89,7 +121,8 @@ impl Readings {
             let (Ok(counter), Ok(floor)) = (read(index), read(intact.len() + index)) else {
                 continue;
             };
-            self.bounded |= floor.is_some();
+            self.has_floor |= floor.is_some();
+            self.permanent[index] |= counter > floor;
             let reading = if intact.get(index) == Some(&true) {
                 CounterReading::Whole
             } else {
@@ -103,7 +136,8 @@ impl Readings {
     pub(super) fn plan(&self) -> Option<Plan> {
         let mut plan = Plan {
             numbers: Vec::new(),
-            bounded: self.bounded,
+            has_floor: self.has_floor,
+            permanent: self.permanent.iter().filter(|it| **it).count(),
             may_repeat: false,
             jumps: false,
         };
@@ -132,26 +166,42 @@ impl Readings {
 }
 
 impl Plan {
-    /// The command that raises one master's counters and notes them as restored for `admission`.
+    /// The command that raises one master's counters and leaves a `note` for each. `floors` are
+    /// that master's, and `is_bounded` says whether grants create them there.
     ///
     /// If tokens may repeat, no note is written, so that no client trusts the counter as intact.
     /// Returns `None` if there is nothing to write, since a proxy cannot route a script without keys.
-    pub(super) fn raise(&self, keys: &Keys, admission: Option<&str>) -> Option<Cmd> {
-        match admission {
-            Some(admission) if !self.may_repeat => {
-                Some(restore(keys, &self.numbers, admission, self.bounded))
+    pub(super) fn raise(
+        &self,
+        keys: &Keys,
+        note: Option<Note<'_>>,
+        floors: Option<&Floors>,
+        is_bounded: bool,
+    ) -> Option<Cmd> {
+        // A permanent counter stays so, since its floor would move other names.
+        let floors = floors.filter(|_| (self.has_floor || is_bounded) && self.permanent == 0);
+
+        match (note.filter(|_| !self.may_repeat), floors) {
+            (Some(note), _) => {
+                let text = match is_bounded {
+                    true => StorageMark::Bounded.after(note.admission.as_bytes()),
+                    false => note.admission.into(),
+                };
+                // A name that recurs keeps its note, so that it needs no intact master next time.
+                let lasts = note.may_last && self.permanent == keys.len();
+                Some(restore(keys, &self.numbers, &text, floors, !lasts))
             }
-            Some(_) | None if self.bounded => {
+            (None, Some(floors)) => {
                 let numbers = self.numbers.iter();
                 let values = numbers.map(|number| number.map_or(0, Fence::number));
-                let floors = keys.iter().map(|key| floor_of(key));
+                let floors = keys.iter().map(|key| floors.of(key));
                 Some(raise_keys(&Vec::from_iter(floors.zip(values))))
             }
-            Some(_) | None => {
+            (None, None) => {
                 let numbers = self.numbers.iter().enumerate();
                 let known = numbers.filter_map(|(index, number)| Some((index, (*number)?)));
                 let known = Vec::from_iter(known);
-                (!known.is_empty()).then(|| spread(keys, &known, false))
+                (!known.is_empty()).then(|| spread(keys, &known, None))
             }
         }
     }
@@ -192,7 +242,7 @@ mod tests {
             let mut readings = Readings::new(3, 1);
             for (master, note) in notes.iter().enumerate() {
                 let intact =
-                    readings.record_notes(master, std::slice::from_ref(note), "run 7", false);
+                    readings.record_notes(master, std::slice::from_ref(note), "run 7", false, true);
                 readings.record(master, &[text("5")], &intact);
             }
             readings.record(2, &[text("8")], &[true]);
@@ -211,8 +261,8 @@ mod tests {
     fn a_master_is_noted_only_if_all_its_counters_are() {
         let note = Value::BulkString("run 7".into());
         let mut readings = Readings::new(2, 2);
-        readings.record_notes(0, &[note.clone(), Value::Nil], "run 7", false);
-        readings.record_notes(1, &[note.clone(), note], "run 7", false);
+        readings.record_notes(0, &[note.clone(), Value::Nil], "run 7", false, true);
+        readings.record_notes(1, &[note.clone(), note], "run 7", false, true);
         assert_eq!(Vec::from_iter(readings.noted.iter()), [1]);
     }
 
@@ -229,17 +279,24 @@ mod tests {
         let keys = Keys::One(b"a"[..].into());
         let seven = Fence::new(7).unwrap();
 
+        let floors = Floors::default();
+        let note = Note {
+            admission: "run 7",
+            may_last: true,
+        };
+
         for (bounded, expected) in [
-            (false, spread(&keys, &[(0, seven)], false)),
-            (true, raise_keys(&[(floor_of(b"a"), 7)])),
+            (false, spread(&keys, &[(0, seven)], None)),
+            (true, raise_keys(&[(floors.of(b"a"), 7)])),
         ] {
             let plan = Plan {
                 numbers: vec![Some(seven)],
-                bounded,
+                has_floor: bounded,
+                permanent: 0,
                 may_repeat: true,
                 jumps: false,
             };
-            let raise = plan.raise(&keys, Some("run 7")).unwrap();
+            let raise = plan.raise(&keys, Some(note), Some(&floors), false).unwrap();
             assert!(raise.args_iter().eq(expected.args_iter()), "{bounded}");
         }
     }

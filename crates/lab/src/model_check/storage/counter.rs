@@ -20,12 +20,16 @@ impl Counter {
             _ => self.value.max(self.floor),
         };
         let token = last.unwrap_or(0) + 1;
-        *self = Self {
-            value: Some(token),
-            expires: self.floor.is_some(),
-            floor: self.floor.and(Some(token)),
-        };
+        self.expires = self.floor.is_some() && !self.is_permanent();
+        self.value = Some(token);
+        if self.expires {
+            self.floor = Some(token);
+        }
         token
+    }
+
+    pub(super) fn is_permanent(&self) -> bool {
+        self.value.is_some() && !self.expires
     }
 
     /// The second round, which raises the counter to `token`; `false` if it is already that high.

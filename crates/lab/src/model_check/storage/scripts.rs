@@ -10,7 +10,11 @@ const OPERATIONS: [(&str, &str, Operation); 4] = [
     (
         "acquire_floored",
         "3 free counter floor token 60000",
-        |it| Some(it.grant(Flaw::None).into()),
+        |it| {
+            let bypasses_floor = it.floor.is_some() && it.is_permanent();
+            let token = i64::from(it.grant(Flaw::None));
+            Some(if bypasses_floor { -token } else { token })
+        },
     ),
     ("raise", "3 held counter floor token 2", |it| {
         Some(if it.raise(2, Flaw::None) { 1 } else { -1 })

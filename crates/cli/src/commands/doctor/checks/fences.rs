@@ -1,7 +1,6 @@
 //! Checks that fencing counters are intact, and how they are stored.
 
 use quorumlock::Restarts;
-use quorumlock::config::Topology;
 use quorumlock::quorum::RepairStep;
 
 use crate::commands::doctor::findings::{Finding, on};
@@ -63,17 +62,7 @@ const COUNTER_OVERHEAD: u64 = 56;
 /// Counters are reported once they take this percentage of the memory limit.
 const LARGE_SHARE: u64 = 25;
 
-pub(super) fn remedy_for_counters(deployment: &Deployment) -> &'static str {
-    let mut masters = deployment.masters.iter();
-    match masters.any(|master| master.topology == Topology::Cluster) {
-        true => {
-            "Raise maxmemory, and lock fewer different names with fencing: a Cluster has no bounded storage."
-        }
-        false => {
-            "Migrate with `quorumlock masters bound-fences`, which frees the counters' memory, also on full masters. It cannot be undone, so follow 'Bounded storage' in docs/counters.md."
-        }
-    }
-}
+pub(super) const REMEDY_FOR_COUNTERS: &str = "Migrate with `quorumlock masters bound-fences`, which frees the counters' memory, also on full masters. It cannot be undone, so follow 'Bounded storage' in docs/counters.md.";
 
 /// The estimated percentage of a master's memory limit that permanent counters take, if it is large.
 pub(super) fn large_share(deployment: &Deployment, index: usize) -> Option<u64> {
@@ -118,7 +107,7 @@ pub(super) fn growth(deployment: &Deployment) -> Vec<Finding> {
     );
     let mut finding = Finding::note("fence_storage", what).with_advice(
         "Each name that was locked with fencing has left a permanent counter, and a full server rejects new locks.",
-        remedy_for_counters(deployment),
+        REMEDY_FOR_COUNTERS,
     );
     finding.masters = masters;
     vec![finding]
@@ -126,17 +115,15 @@ pub(super) fn growth(deployment: &Deployment) -> Vec<Finding> {
 
 pub(super) fn storage(deployment: &Deployment) -> Vec<Finding> {
     // Bounded storage lets counters expire, and keeps their highest values in a fixed set of keys,
-    // the floors. A Cluster has none.
-    let denied = deployment
-        .without(|master| master.topology == Topology::Cluster)
-        .diagnosed(|it| it.bounded.is_none() && it.fault.is_none());
+    // the floors.
+    let denied = deployment.diagnosed(|it| it.bounded.is_none() && it.fault.is_none());
     if !denied.is_empty() && deployment.refusal.is_none() {
         let what = format!(
             "The user cannot access quorumlock:floor:* {}.",
             on(deployment, &denied)
         );
         return vec![Finding::note("fence_storage", what).with_advice(
-            "That is harmless by default. After `quorumlock masters bound-fences`, its fenced locks would repeat tokens.",
+            "Each name that it locks with fencing leaves a permanent counter. After `quorumlock masters bound-fences`, its fenced locks would repeat tokens.",
             "ACL SETUSER … ~quorumlock:floor:*",
         )];
     }

@@ -117,7 +117,7 @@ pub(super) fn head_room(deployment: &Deployment) -> Vec<Finding> {
 
 fn remedy_for_memory(deployment: &Deployment, index: usize, server: &Server) -> &'static str {
     if fences::large_share(deployment, index).is_some() {
-        fences::remedy_for_counters(deployment)
+        fences::REMEDY_FOR_COUNTERS
     } else if server.sample.is_err() {
         "Run doctor as a user with +scan, to see whether fencing counters fill it. If not, raise maxmemory or move other data, as 'The masters are full' in docs/operating.md describes."
     } else {

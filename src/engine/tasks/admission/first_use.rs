@@ -1,0 +1,71 @@
+//! Recognizes a new deployment, which gets bounded storage for its fencing counters.
+//!
+//! Masters are new if none has a marker or a counter. Only the client that writes the first marker
+//! can see that, so it leaves a [`StorageMark`]. `repair/storage.rs` continues at the first fenced lock.
+
+use super::AdmissionDriver;
+use crate::master::commands::scan::Page;
+use crate::master::restart::repair::StorageMark;
+use crate::master::restart::snapshot::Snapshot;
+use crate::master::{REPAIR_KEY, Script, swap};
+use crate::quorum::{MarkerState, ServerTime};
+use redis::Value;
+
+impl AdmissionDriver {
+    /// Whether `master` gets the first marker of a deployment, when `new` replaces `old`.
+    ///
+    /// That leaves out the masters of `masters start`, and any marker with the time zero: clients
+    /// would not read their records.
+    pub(super) fn is_first_marker(&self, master: usize, old: &Snapshot, new: &Snapshot) -> bool {
+        let state = self.state.borrow();
+        let is_unused = |other| {
+            let marker = state.snapshot(other).map(|it| it.observation().marker);
+            marker.is_some_and(|it| it.is_none_or(|it| it.state != MarkerState::Member))
+        };
+        let mut others = (0..state.masters.len()).filter(|other| *other != master);
+
+        let written = new.observation().marker;
+        let seen = old.observation();
+        seen.marker.is_none()
+            && !seen.is_declared_new
+            && written.is_some_and(|marker| marker.since != ServerTime::ZERO)
+            && others.all(is_unused)
+    }
+
+    /// Marks `master` as new, unless it has counters or a repair record. A failure only leaves its
+    /// counters permanent.
+    pub(super) async fn mark_as_new(&self, master: usize, seen: &Snapshot) {
+        if self.may_bound(master, seen).await {
+            let key = self.engine.group(master).key(REPAIR_KEY);
+            let mark = swap(&[key], &[b"", &StorageMark::New.after(b"")]);
+            drop(self.engine.query(master, mark).await);
+        }
+    }
+
+    /// Whether this client can bound the storage of a `master` without a marker, and finds no counter
+    /// there. Clients that detected no restarts may have left some.
+    pub(in crate::engine::tasks) async fn may_bound(&self, master: usize, seen: &Snapshot) -> bool {
+        let engine = &self.engine;
+        if engine.floors(master).is_none() || engine.core.repairs_one_prefix() {
+            return false;
+        }
+
+        if !seen.report.may_have_permanent_keys {
+            return true;
+        }
+
+        // With `INFO`, clients have always written markers by default.
+        let without_scan = seen.report.run_id.is_some();
+        let may_scan = Script::MayScan.eval(std::iter::empty::<&[u8]>());
+        if matches!(engine.query(master, may_scan).await, Ok(Value::Int(0))) {
+            return without_scan;
+        }
+
+        let group = engine.group(master);
+        let sample = engine.query(master, Page::sample()).await;
+        match sample.and_then(|reply| Page::parse(&reply, &[])) {
+            Ok(page) => !page.locks.iter().any(|lock| group.serves(lock)),
+            Err(fault) => fault.is_unsupported() && without_scan,
+        }
+    }
+}
