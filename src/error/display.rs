@@ -271,6 +271,10 @@ fn hint(fault: &Fault) -> Option<&'static str> {
             "use the same writable primary as all other clients"
         }
         FaultKind::Quarantined => "wait for the lock; quarantine ends after the maximum TTL",
+        FaultKind::RecordLost if reason == Some(Reason::EvictedRecord) => {
+            "if the job has not run in this period, `quorumlock forget JOB` lets it run. Each eviction of \
+             its record stops it again; to end that, restart the server with a volatile-* policy or noeviction"
+        }
         FaultKind::RecordLost => {
             "if the job has not run in this period, `quorumlock forget JOB` lets it run; a later period needs nothing"
         }

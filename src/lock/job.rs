@@ -15,7 +15,7 @@ use crate::answer::Answer;
 use crate::engine::{Core, period_replies};
 use crate::error::names::Resources;
 use crate::error::{Error, ErrorKind};
-use crate::master::{Fault, FaultKind, Key, Keys, Text};
+use crate::master::{Fault, FaultKind, Key, Keys, Reason, Text};
 use crate::quorum::{PeriodCheck, PeriodReply, PeriodVerdict};
 use crate::telemetry::JobOutcome;
 use std::time::SystemTime;
@@ -219,7 +219,7 @@ impl Guard {
     /// - [`ErrorKind::BadConfiguration`]: the ACL forbids the record, or the period starts more than
     ///   90 s ahead of the masters' clocks.
     /// - [`ErrorKind::Unreachable`]: no quorum answered or, for at most once, no quorum has kept its
-    ///   data throughout the period.
+    ///   data throughout the period, as after a restart or an eviction.
     /// - [`ErrorKind::Lost`]: the lock was lost or released, before or during the check.
     ///
     /// # Cancel safety
@@ -345,6 +345,7 @@ impl Guard {
         let core = &self.state().core;
         let answers = results.into_iter().map(|result| match result {
             Ok(PeriodReply::Unsure) => Answer::Failed(Fault::new(FaultKind::RecordLost)),
+            Ok(PeriodReply::Evicted) => Answer::Failed(evicted_record()),
             Ok(_) => Answer::Granted,
             Err(fault) => Answer::Failed(fault),
         });
@@ -372,6 +373,12 @@ impl JobGuard for Guard {
 
 /// Each master's reply to one read or write of the record.
 type Results = Vec<Result<PeriodReply, Fault>>;
+
+fn evicted_record() -> Fault {
+    let detail = "it has evicted keys under an allkeys policy, and has no record of this job from \
+                  before the period";
+    Fault::with_detail(FaultKind::RecordLost, detail).because(Reason::EvictedRecord)
+}
 
 /// Names a misconfiguration if it rules out a quorum, and otherwise the `consequence`.
 fn failure(core: &Core, resources: &Keys, answers: Vec<Answer>, consequence: &str) -> Error {

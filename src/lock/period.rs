@@ -126,7 +126,7 @@ pub enum PeriodState {
     Done,
     /// The period was never recorded on a quorum: run the job.
     Due,
-    /// No record was found, but masters that restarted or are down may have had one.
+    /// No record was found, but masters that restarted, evicted keys or are down may have had one.
     Unknown,
 }
 

@@ -89,7 +89,7 @@ pub enum FaultKind {
     /// The credentials provider failed or has not answered yet, or the server has refused a token that
     /// it may yet renew.
     Credentials,
-    /// The server restarted or lost data during this period, so it cannot tell whether a job has run.
+    /// The server restarted, lost data or evicted keys, so it cannot tell whether a job has run.
     RecordLost,
     /// The period starts too far ahead of the server's clock.
     ClockSkew,
@@ -217,6 +217,8 @@ pub enum Reason {
     ForbiddenInfo,
     /// The ACL forbids `SCAN`, which services go without.
     ForbiddenScan,
+    /// The server may have evicted the record of a periodic job.
+    EvictedRecord,
     /// The restart marker cannot be parsed, so its maximum TTL is not the problem.
     MalformedMarker,
     /// A request to PostgreSQL timed out, but had begun only after the end of the wait.

@@ -20,7 +20,7 @@ pub(crate) use commands::entry::Entry;
 pub use commands::entry::KeyState;
 pub use commands::holder::Holder;
 pub(crate) use commands::merge::merge;
-pub(crate) use commands::period::{period_record, was_recorded};
+pub(crate) use commands::period::{IfUnrecorded, period_record, stored_record};
 pub(crate) use commands::primitive::{DeleteCommand, NotifyMode, Primitive, primitive_for};
 pub(crate) use commands::read_lock::Listed;
 pub(crate) use commands::scripts::Script;

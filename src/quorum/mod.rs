@@ -164,7 +164,7 @@ pub(crate) use period::EARLY_START;
 #[cfg(feature = "client")]
 pub(crate) use period::PeriodStart;
 #[cfg(feature = "client")]
-pub(crate) use period::{PeriodStep, next_period_start, witness_since};
+pub(crate) use period::{PeriodRecord, PeriodStep, next_period_start, witness_since};
 #[cfg(feature = "client")]
 pub(crate) use punctuality::{Punctuality, Timing};
 #[cfg(feature = "client")]

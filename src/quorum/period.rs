@@ -5,10 +5,15 @@
 //! counts only on a *witness*: a master that has lost no data since the period could be recorded.
 //! A repair can make a master a witness again, and so can an operator for one job.
 //!
+//! A master that evicts permanent keys can lose a record at any time. It is a witness only if the
+//! job's key is still there, with an earlier period or a [placeholder](PeriodRecord::Placeholder).
+//!
 //! Invariants:
 //! 1. A record only grows, and never runs more than [`MAX_CLOCK_LEAD`] ahead of its master's clock.
 //! 2. A period that was recorded on a quorum is never [`Due`](PeriodVerdict::Due) again.
 //! 3. At most once: a period is due for at most one client, even if the lock fails.
+//! 4. On such a master, only a job's own run creates its record. A copy could hide the eviction of a
+//!    later one.
 
 use super::{BadInput, Marker, MarkerState, ServerTime, quorum_of};
 use std::time::Duration;
@@ -91,6 +96,33 @@ pub(crate) fn next_period_start(
     ServerTime::from_millis(u64::try_from(next).unwrap_or(u64::MAX))
 }
 
+/// What a master has under a job's key, compared with one period.
+#[cfg(feature = "client")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PeriodRecord {
+    /// This period, or a later one.
+    Done,
+    Earlier,
+    /// No period has been recorded since this time, or it would have replaced the placeholder. The
+    /// time is zero if an operator has said that the job is due.
+    Placeholder(ServerTime),
+    Missing,
+}
+
+#[cfg(feature = "client")]
+impl PeriodRecord {
+    /// Whether this shows that no record of the period at `start` can have been evicted.
+    pub(crate) fn rules_out_eviction(self, start: ServerTime) -> bool {
+        match self {
+            Self::Done | Self::Earlier => true,
+            Self::Placeholder(since) => {
+                since == ServerTime::ZERO || since.plus(MAX_CLOCK_LEAD) < start
+            }
+            Self::Missing => false,
+        }
+    }
+}
+
 /// What one master knew about a period before the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeriodReply {
@@ -100,6 +132,8 @@ pub enum PeriodReply {
     Unrecorded,
     /// It has no such record, but may have lost one.
     Unsure,
+    /// As `Unsure`, because it may have evicted the record.
+    Evicted,
     /// It failed or did not answer.
     Failed,
 }
@@ -176,6 +210,8 @@ pub(crate) enum PeriodStep {
     Read,
     /// Record a period that is done.
     Write,
+    /// Copy the record that a read has found to the masters that lack it.
+    Copy,
     /// Record the period before the job.
     Claim,
 }
@@ -195,7 +231,7 @@ impl PeriodCheck {
         let witnesses = PeriodReply::Unrecorded.count(replies);
         match self.step {
             PeriodStep::Read if replies.contains(&PeriodReply::Recorded) => {
-                self.step = PeriodStep::Write;
+                self.step = PeriodStep::Copy;
                 let lacking = witnesses + PeriodReply::Unsure.count(replies);
                 (lacking == 0).then_some(PeriodVerdict::Done)
             }
@@ -207,7 +243,7 @@ impl PeriodCheck {
             // Every quorum includes one of these witnesses, so no quorum has the record.
             PeriodStep::Read if witnesses + quorum > replies.len() => Some(PeriodVerdict::Due),
             PeriodStep::Read => Some(PeriodVerdict::Unknown),
-            PeriodStep::Write => Some(PeriodVerdict::Done),
+            PeriodStep::Write | PeriodStep::Copy => Some(PeriodVerdict::Done),
             PeriodStep::Claim if witnesses >= quorum => Some(PeriodVerdict::Due),
             PeriodStep::Claim => Some(PeriodVerdict::Unconfirmed),
         }
@@ -229,7 +265,7 @@ impl PeriodCheck {
     /// Whether the step can end with these replies, in which the outstanding ones count as failed.
     pub(crate) fn is_decided(mut self, replies: &[PeriodReply]) -> bool {
         match self.step {
-            PeriodStep::Write => PeriodReply::is_quorum(replies),
+            PeriodStep::Write | PeriodStep::Copy => PeriodReply::is_quorum(replies),
             PeriodStep::Read | PeriodStep::Claim => matches!(
                 self.handle_replies(replies),
                 None | Some(PeriodVerdict::Done | PeriodVerdict::Due)
@@ -264,13 +300,28 @@ mod tests {
         );
     }
 
+    /// A master accepts a period's record from 90 s before its start.
+    #[cfg(feature = "client")]
+    #[test]
+    fn a_placeholder_rules_out_an_eviction_only_if_it_is_older_than_any_record_could_be() {
+        let vouches = |since, start| {
+            let placeholder = PeriodRecord::Placeholder(ServerTime::from_millis(since));
+            placeholder.rules_out_eviction(ServerTime::from_millis(start))
+        };
+        assert!(vouches(9_999, 100_000));
+        assert!(!vouches(10_000, 100_000));
+        assert!(vouches(0, 0));
+    }
+
     #[test]
     fn only_witnesses_make_a_period_due() {
-        use PeriodReply::{Failed, Recorded, Unrecorded, Unsure};
+        use PeriodReply::{Evicted, Failed, Recorded, Unrecorded, Unsure};
         use PeriodVerdict::{Done, Due, Refused, Unconfirmed, Unknown};
         for (replies, default, at_most_once) in [
             ([Unrecorded, Unrecorded, Failed], Some(Due), None),
             ([Unrecorded, Unsure, Unsure], Some(Unknown), Some(Refused)),
+            ([Unrecorded, Evicted, Evicted], Some(Unknown), Some(Refused)),
+            ([Recorded, Evicted, Evicted], Some(Done), Some(Done)),
             ([Unrecorded, Failed, Failed], Some(Refused), Some(Refused)),
             ([Recorded, Failed, Failed], Some(Done), Some(Done)),
             ([Recorded, Unsure, Failed], None, None),

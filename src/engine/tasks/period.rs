@@ -12,14 +12,15 @@ use crate::engine::shared::{Core, Membership};
 use crate::master::commands::counters::raise_keys;
 use crate::master::commands::parse::{self, into_result};
 use crate::master::commands::period::{
-    StoredPeriod, as_witness, delete_record, forgotten_of, witness_record,
+    FORGOTTEN, StoredPeriod, as_witness, delete_record, forgotten_of, witness_record,
 };
 use crate::master::{
-    Fault, FaultKind, WITNESS_KEY, ask, period_record, period_record_of, was_recorded,
+    Fault, FaultKind, IfUnrecorded, WITNESS_KEY, ask, period_record, period_record_of,
+    stored_record,
 };
 use crate::quorum::{
-    MAX_TIMEOUT, Marker, Members, PeriodCheck, PeriodReply, PeriodStart, PeriodStep, RestartPolicy,
-    ServerTime,
+    MAX_TIMEOUT, Marker, Members, PeriodCheck, PeriodRecord, PeriodReply, PeriodStart, PeriodStep,
+    RestartPolicy, ServerTime,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -28,6 +29,26 @@ type Results = Vec<Result<PeriodReply, Fault>>;
 
 /// Performs the next step of `check`, and returns what each master knew about the period.
 pub(super) async fn period_round(
+    admission: &AdmissionDriver,
+    key: &[u8],
+    start: PeriodStart,
+    check: PeriodCheck,
+) -> Results {
+    let engine = &admission.engine;
+    let results = ask_once_ready(admission, key, start, check).await;
+
+    // A placeholder lets a master that may have evicted the record be a witness of later periods. If
+    // it is not written, the next read tries again.
+    let may_have_evicted = |master: &usize| matches!(results[*master], Ok(PeriodReply::Evicted));
+    let doubted: Members = (0..results.len()).filter(may_have_evicted).collect();
+    if check.step() == PeriodStep::Read && !doubted.is_empty() {
+        let watch = |_| Command::one(period_record(key, start, IfUnrecorded::Watch));
+        gather(engine, doubted, Replay::Never, engine.core.timeout(), watch).await;
+    }
+    results
+}
+
+async fn ask_once_ready(
     admission: &AdmissionDriver,
     key: &[u8],
     start: PeriodStart,
@@ -76,7 +97,7 @@ async fn ask_period(
     // A new socket may lead to a restarted server, for which `memberships` is out of date. Only a
     // plain write, which does not depend on them, may be replayed there.
     let replay = match check.step() {
-        PeriodStep::Write => Replay::Always,
+        PeriodStep::Write | PeriodStep::Copy => Replay::Always,
         PeriodStep::Read | PeriodStep::Claim => Replay::Never,
     };
 
@@ -84,6 +105,14 @@ async fn ask_period(
     let guard = |master| {
         let is_needed = replay == Replay::Never && engine.group(master).confirms();
         is_needed.then(|| admission.grant_check(master))?
+    };
+
+    // A master that has evicted gets no copy, which could hide that it has lost a later period.
+    let has_evicted = engine.links().matching(Link::has_evicted);
+    let action = |master| match check.step() {
+        PeriodStep::Read => IfUnrecorded::Leave,
+        PeriodStep::Copy if has_evicted.contains(master) => IfUnrecorded::Leave,
+        PeriodStep::Copy | PeriodStep::Write | PeriodStep::Claim => IfUnrecorded::Record,
     };
 
     // Witness records are read before the job's record, which a repair copies first. The marker is
@@ -98,7 +127,7 @@ async fn ask_period(
         let get = |key: Vec<u8>| ask(&[b"GET", &key]);
         let mut commands = Vec::from_iter(proofs.filter(|_| is_unsure).map(get));
         commands.extend([
-            period_record(key, start, !is_read),
+            period_record(key, start, action(master)),
             get(engine.group(master).marker_key()),
         ]);
         Command::Checked(commands, guard(master))
@@ -112,8 +141,8 @@ async fn ask_period(
     while let Some((master, result)) = replies.next(deadline).await {
         pending.remove(master);
         admission.handle_checked(master, &result);
-        results[master] =
-            result.and_then(|value| period_reply(engine, value, memberships[master], start));
+        results[master] = result
+            .and_then(|value| period_reply(engine, master, value, memberships[master], start));
 
         // A read gives the other responsive masters a little longer: one may have the last copy.
         if is_decided(check, &results) {
@@ -132,15 +161,19 @@ async fn ask_period(
 
 fn period_reply(
     engine: &TaskContext,
+    master: usize,
     reply: Value,
     membership: Membership,
     start: PeriodStart,
 ) -> Result<PeriodReply, Fault> {
     let mut proofs = Vec::from_iter(parse::values(reply));
     let marker = proofs.pop();
-    let record = proofs.pop();
-    if was_recorded(into_result(record))? {
+    let record = stored_record(into_result(proofs.pop()))?;
+    if record == PeriodRecord::Done {
         return Ok(PeriodReply::Recorded);
+    }
+    if engine.links()[master].has_evicted() && !record.rules_out_eviction(start.witnessed()) {
+        return Ok(PeriodReply::Evicted);
     }
 
     Ok(match (membership, marker) {
@@ -168,16 +201,20 @@ pub(super) async fn read_period(engine: &TaskContext, key: &[u8]) -> Vec<StoredP
     let timeout = engine.core.timeout();
     engine.settled(timeout).await;
 
-    let read = [ask(&[b"GET", &period_record_of(key)])];
-    let results = broadcast(engine, engine.core.all_masters(), Replay::Always, &read).await;
-    Vec::from_iter(results.map(|values| match into_result(values?.next())? {
+    // The check also tells each link whether its master has evicted, which a delete must know.
+    let read = |_| Command::Checked(vec![ask(&[b"GET", &period_record_of(key)])], None);
+    let all = engine.core.all_masters();
+    let results = gather(engine, all, Replay::Always, timeout, read).await;
+
+    let stored = |reply: Result<Value, Fault>| match into_result(parse::values(reply?).next())? {
         Value::BulkString(record) => Ok(Some(record)),
         _ => Ok(None),
-    }))
+    };
+    results.into_iter().map(stored).collect()
 }
 
 /// Deletes the records that were `read`, on the masters that answered. Each of them that has restarted
-/// becomes a witness for this job, until it loses data again.
+/// or evicted becomes a witness for this job, until it loses data again.
 ///
 /// A delete compares the value, so one that arrives late spares a later period. If no quorum confirms,
 /// the records are written back, since the caller is told that it has failed.
@@ -191,6 +228,7 @@ pub(super) async fn delete_period(
     let timeout = engine.core.timeout();
     let answered: Members = (0..read.len()).filter(|&it| read[it].is_ok()).collect();
     let record = |master: usize| read[master].as_ref().ok()?.as_ref();
+    let has_evicted = engine.links().matching(Link::has_evicted);
 
     let delete = |master| {
         let delete = record(master).map(|record| delete_record(key, record));
@@ -202,9 +240,13 @@ pub(super) async fn delete_period(
             ask(&[b"SET", &forgotten_of(key), &witness])
         });
 
+        // Where a missing record proves nothing, a placeholder says that the job is due.
+        let placeholder = (has_evicted.contains(master))
+            .then(|| ask(&[b"SET", &record_key, FORGOTTEN, b"NX"]));
+
         // A master with nothing to change still has to answer.
-        let commands = [ask(&[b"GET", &record_key])].into_iter();
-        Command::Many(commands.chain(delete).chain(vouch).collect())
+        let commands = [Some(ask(&[b"GET", &record_key])), delete, placeholder, vouch];
+        Command::Many(commands.into_iter().flatten().collect())
     };
     let results = gather(engine, answered, Replay::Always, timeout, delete).await;
     let answers = Vec::from_iter(results.into_iter().zip(&read).map(|(reply, read)| {

@@ -427,12 +427,18 @@ impl Repairs {
         Ok((wrote, record))
     }
 
+    /// Asks whether `master` may have evicted permanent keys by now.
+    async fn has_evicted(&self, master: usize) -> Result<bool, Fault> {
+        let read_evictions = Command::Checked(vec![ask(&[b"TIME"])], None);
+        self.engine.request(master, read_evictions).await?;
+        Ok(self.engine.links()[master].has_evicted())
+    }
+
     async fn source(&self, master: usize) -> Option<Source> {
         let id = self.source_id(master)?;
 
         // A failure leaves the latest reading of evictions, and each page of a copy takes another.
-        let read_evictions = Command::Checked(vec![ask(&[b"TIME"])], None);
-        drop(self.engine.request(master, read_evictions).await);
+        drop(self.has_evicted(master).await);
 
         let (recorded, earlier_floor) = match self.admission.readmission(master) {
             Some(admission) => {

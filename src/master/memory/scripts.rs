@@ -69,7 +69,7 @@ pub(super) fn run(
         Script::Readers => {
             super::readers::change(store, call, now, |key| published.push(message(key)))
         }
-        Script::Period => period(store, call),
+        Script::Period => period(store, call, now),
         Script::Existing => {
             let existing = (call.keys.iter().enumerate()).filter(|(_, key)| store.has(key));
             Ok(Value::Array(
@@ -131,15 +131,23 @@ fn force(store: &mut Store, call: &Call<'_>) -> Answer {
 }
 
 /// Unlike the script, this accepts any future period, so that tests can choose the date.
-fn period(store: &mut Store, call: &Call<'_>) -> Answer {
-    let ([key], [start, _, lowest, writes @ ..]) = (call.keys, call.args) else {
+fn period(store: &mut Store, call: &Call<'_>, now: ServerTime) -> Answer {
+    let ([key], [start, _, lowest, action @ ..]) = (call.keys, call.args) else {
         return Err(ErrorReply::new("ERR too few arguments"));
     };
-    let recorded = store.number(key)? >= Some(number_of(lowest)?);
-    if !recorded && !writes.is_empty() {
-        store.set(key, start, None);
+    if store.number(key)? >= Some(number_of(lowest)?) {
+        return Ok(Value::Int(1));
     }
-    Ok(Value::Int(recorded.into()))
+
+    let stored = store.get(key)?.map(<[u8]>::to_vec);
+    match action.first().map(Vec::as_slice) {
+        Some(b"write") => store.set(key, start, None),
+        Some(b"watch") if stored.is_none() => {
+            store.set(key, format!("-{}", now.as_millis()).as_bytes(), None);
+        }
+        _ => {}
+    }
+    Ok(Value::BulkString(stored.unwrap_or_default()))
 }
 
 /// The reply for a conflicting key: its one-based index.

@@ -12,7 +12,7 @@ use super::super::{
 };
 use super::{Answer, Memory, wire};
 use crate::master::commands::counters::{Floored, Floors, acquire_floored, move_into_floors};
-use crate::master::merge;
+use crate::master::{IfUnrecorded, merge};
 use crate::quorum::{Fence, Kind, Moment, Readers, ServerTime, Token};
 use quorumlock_masters::{CommandError, Reply, Server, Wire};
 use redis::{Cmd, Value};
@@ -90,7 +90,7 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
                 time: ServerTime::from_millis(draw.below(3)),
                 is_zoned: draw.of(&[false, true]),
             },
-            draw.of(&[false, true]),
+            draw.of(&[IfUnrecorded::Leave, IfUnrecorded::Record]),
         )),
         14 | 15 => same(random_batch(draw)),
         0..=2 => same(primitive_for(Kind::Exclusive, &set, false).acquire(&set, &token, ttl)),

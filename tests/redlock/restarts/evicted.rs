@@ -6,15 +6,15 @@ use quorumlock::{Membership, Redlock};
 use quorumlock_masters::{Fleet, Server};
 use std::time::Duration;
 
-const ALLKEYS: [&str; 3] = ["allkeys-lru", "allkeys-lfu", "allkeys-random"];
-const VOLATILE: [&str; 4] = [
+pub(super) const ALLKEYS: [&str; 3] = ["allkeys-lru", "allkeys-lfu", "allkeys-random"];
+pub(super) const VOLATILE: [&str; 4] = [
     "volatile-lru",
     "volatile-lfu",
     "volatile-random",
     "volatile-ttl",
 ];
 
-fn with_policy(count: usize, policy: &str) -> Fleet {
+pub(super) fn with_policy(count: usize, policy: &str) -> Fleet {
     let fleet = Fleet::start(count);
     for server in fleet.iter() {
         command(server, &format!("CONFIG SET maxmemory-policy {policy}"));
@@ -23,7 +23,7 @@ fn with_policy(count: usize, policy: &str) -> Fleet {
 }
 
 /// Makes `server` evict all that its policy allows. The marker stays, as a key in constant use does.
-fn turn_over(server: &Server) {
+pub(super) fn turn_over(server: &Server) {
     let marker = server.get("quorumlock:member").unwrap();
     command(server, "SET cache:page text EX 600");
 

@@ -4,6 +4,7 @@ mod bounded;
 mod bounded_by_default;
 mod emptied;
 mod evicted;
+mod evicted_periods;
 mod failover;
 mod fences;
 mod harmless;

@@ -39,8 +39,13 @@ impl Repairs {
         for source in self.others_than(target) {
             match Copier::new(self, source, target) {
                 Ok(copier) => {
-                    sources.push(copier.source_witness_since().await?);
+                    let since = copier.source_witness_since().await?;
                     copier.copy_periods().await?;
+
+                    // A source that has evicted may lack any record.
+                    if !self.has_evicted(source).await? {
+                        sources.push(since);
+                    }
                 }
                 Err(fault) => outcome = Err(fault),
             }
@@ -74,7 +79,9 @@ impl Repairs {
         let mut sources = Vec::new();
         for source in self.others_than(target) {
             let copier = Copier::new(self, source, target)?;
-            sources.push(copier.source_witness_since().await?);
+            if !self.has_evicted(source).await? {
+                sources.push(copier.source_witness_since().await?);
+            }
         }
 
         let known = self.recorded_witness(target, marker).await?;
@@ -152,12 +159,26 @@ impl Copier<'_> {
                 let start = parse::text(&record).and_then(|text| text.parse().ok());
                 records.extend(start.map(|start| Record::new(key, start)));
             }
-            self.write(&records).await?;
+            self.write(&self.safe_to_copy(records).await?).await?;
 
             cursor = next;
             if cursor == 0 {
                 return Ok(());
             }
         }
+    }
+
+    /// A target that has evicted only has its own records raised. A new one could hide that it has
+    /// lost a later period.
+    async fn safe_to_copy(&self, records: Vec<Record>) -> Result<Vec<Record>, Fault> {
+        if records.is_empty() || !self.repairs.has_evicted(self.target).await? {
+            return Ok(records);
+        }
+
+        let stored = self.repairs.stored_values(self.target, &records).await?;
+        let existing = records.into_iter().zip(stored);
+        Ok(existing
+            .filter_map(|(record, stored)| stored.and(Some(record)))
+            .collect())
     }
 }

@@ -102,20 +102,28 @@ impl Repairs {
 
     /// Those of `records` that are missing or lower on `master`.
     async fn lacking(&self, master: usize, records: &[Record]) -> Result<Vec<Record>, Fault> {
+        let pairs = records
+            .iter()
+            .zip(self.stored_values(master, records).await?);
+        let lacking = pairs.filter(|(record, stored)| *stored < Some(record.value));
+        Ok(lacking.map(|(record, _)| record.clone()).collect())
+    }
+
+    /// The number that `master` has for each of `records`.
+    pub(super) async fn stored_values(
+        &self,
+        master: usize,
+        records: &[Record],
+    ) -> Result<Vec<Option<u64>>, Fault> {
         let number_in = |reply: &Value| parse::text(reply)?.parse::<u64>().ok();
-        let mut lacking = Vec::new();
+        let mut numbers = Vec::new();
 
         for batch in records.chunks(READS_AT_ONCE) {
             let reads = batch.iter().map(|it| ask(&[b"GET", &it.key])).collect();
             let mut replies = self.engine.query_many(master, reads).await?.into_iter();
-
-            for record in batch {
-                if replies.next().as_ref().and_then(number_in) < Some(record.value) {
-                    lacking.push(record.clone());
-                }
-            }
+            numbers.extend((batch.iter()).map(|_| replies.next().as_ref().and_then(number_in)));
         }
-        Ok(lacking)
+        Ok(numbers)
     }
 }
 

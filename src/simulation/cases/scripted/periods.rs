@@ -1,9 +1,10 @@
 //! A periodic job is neither repeated nor refused because its masters are slow, reconnect or change.
 
-use super::intercept::{Action, Gate, intercept};
+use super::intercept::{Action, Gate, answer, intercept};
 use super::{
     MOMENT, builder, connect, get, has_warned, lose_data, mark, masters, restart, set, until,
 };
+use crate::FaultKind;
 use crate::config::Topology;
 use crate::engine::period_replies;
 use crate::lock::{Guard, Period, PeriodState, Redlock};
@@ -211,4 +212,91 @@ fn a_primary_that_was_replaced_since_the_grant_is_no_witness() {
         let state = guard.begin_period(period_in(0)).await;
         assert_eq!(state.unwrap(), PeriodState::Unknown);
     });
+}
+
+/// Makes these masters evict the job's record, and report that from now on.
+fn evict_record(world: &World<'_>, masters: &[usize]) {
+    const MEMORY: &str = "$43\r\nmaxmemory:0\r\nmaxmemory_policy:allkeys-lru\r\n\r\n";
+    const STATS: &str = "$16\r\nevicted_keys:1\r\n\r\n";
+
+    for master in masters {
+        let delete = ["DEL", RECORD].map(Vec::from);
+        world.server_of(*master).call(&delete).unwrap();
+        answer(
+            world,
+            *master,
+            &[("INFO memory", MEMORY), ("INFO stats", STATS)],
+        );
+    }
+}
+
+/// Claims `period`; `None` if the masters may have lost its record.
+async fn claim(redlock: &Redlock, period: Period) -> Option<PeriodState> {
+    let guard = lock(redlock).await;
+    let state = guard.begin_period(period.at_most_once()).await;
+    guard.release().await.unwrap();
+    sleep(MOMENT).await;
+
+    let error = match state {
+        Ok(state) => return Some(state),
+        Err(error) => error,
+    };
+    let mut faults = error.masters().iter().map(|it| it.answer().fault_kind());
+    assert!(
+        faults.any(|kind| kind == Some(FaultKind::RecordLost)),
+        "{error}"
+    );
+    None
+}
+
+#[test]
+fn an_evicted_record_stops_a_job_only_until_its_next_period() {
+    for (count, evicting) in [(1, &[0][..]), (3, &[0, 1, 2])] {
+        passes_with(&masters(count), async |world| {
+            let redlock = connect(world, builder(world)).await;
+            let period = period_in(80_000);
+            assert_eq!(claim(&redlock, period).await, Some(PeriodState::Due));
+
+            evict_record(world, evicting);
+            for _ in 0..2 {
+                assert_eq!(claim(&redlock, period).await, None);
+            }
+
+            // First the placeholder vouches for a period, and then the record of the one before.
+            for later in [MUCH_LATER, 2 * MUCH_LATER].map(period_in) {
+                assert_eq!(claim(&redlock, later).await, Some(PeriodState::Due));
+                assert_eq!(claim(&redlock, later).await, Some(PeriodState::Done));
+            }
+        });
+    }
+}
+
+#[test]
+fn one_master_of_three_that_evicts_stops_no_job() {
+    passes_with(&masters(3), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        evict_record(world, &[0]);
+        assert_eq!(claim(&redlock, period_in(0)).await, Some(PeriodState::Due));
+    });
+}
+
+/// Masters 1 and 2 have evicted the latest period, which master 0 has missed. Its record reaches them
+/// through a client that is late for the period before, or through a repair.
+#[test]
+fn the_copy_of_an_earlier_record_hides_no_eviction() {
+    for is_repair in [false, true] {
+        passes_with(&masters(3), async |world| {
+            let redlock = connect(world, builder(world)).await;
+            let [earlier, latest] = [0, 1_000].map(period_in);
+            assert_eq!(claim(&redlock, latest).await, Some(PeriodState::Due));
+            set(world.server_of(0), RECORD, earlier.start.time.as_millis());
+            evict_record(world, &[1, 2]);
+
+            match is_repair {
+                true => drop(redlock.repair_masters().await.unwrap()),
+                false => assert_eq!(claim(&redlock, earlier).await, Some(PeriodState::Done)),
+            }
+            assert_eq!(claim(&redlock, latest).await, None);
+        });
+    }
 }
