@@ -91,8 +91,9 @@ impl State {
     /// The text of INFO, of one section or of all.
     pub(super) fn info_text(&self, wanted: &str) -> String {
         let mut text = String::new();
-        for (section, title) in [("server", "# Server"), ("replication", "# Replication")] {
-            if wanted == section || !["server", "replication"].contains(&wanted) {
+        let is_known = INFO_SECTIONS.iter().any(|(section, _)| *section == wanted);
+        for (section, title) in INFO_SECTIONS {
+            if wanted == section || !is_known {
                 let fields = self.info.iter().filter(|(of, _, _)| *of == section);
                 text.push_str(title);
                 text.push_str("\r\n");
@@ -115,6 +116,13 @@ impl State {
     }
 }
 
+const INFO_SECTIONS: [(&str, &str); 4] = [
+    ("server", "# Server"),
+    ("memory", "# Memory"),
+    ("stats", "# Stats"),
+    ("replication", "# Replication"),
+];
+
 /// The initial INFO fields: a primary that has been up for a day, with a run ID of its own.
 fn info_of(port: u16) -> Vec<(&'static str, String, String)> {
     let run_id = format!(
@@ -131,6 +139,8 @@ fn info_of(port: u16) -> Vec<(&'static str, String, String)> {
         ("tcp_port", &port),
         ("uptime_in_seconds", "86400"),
     ];
+    let memory = [("maxmemory", "0"), ("maxmemory_policy", "noeviction")];
+    let stats = [("evicted_keys", "0")];
     let replication = [
         ("role", "master"),
         ("connected_slaves", "0"),
@@ -143,6 +153,8 @@ fn info_of(port: u16) -> Vec<(&'static str, String, String)> {
     server
         .into_iter()
         .map(of("server"))
+        .chain(memory.into_iter().map(of("memory")))
+        .chain(stats.into_iter().map(of("stats")))
         .chain(replication.into_iter().map(of("replication")))
         .collect()
 }
