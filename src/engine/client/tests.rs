@@ -179,7 +179,7 @@ impl Fixture {
                 intact: self.core.all_masters(),
                 may_repeat: false,
                 floor: None,
-                bounded: crate::quorum::Members::NONE,
+                bounded: Members::NONE,
             };
             self.client.begin_attempt(acquire, Some(counters), self.now);
         }

@@ -5,7 +5,7 @@
 
 use super::TaskContext;
 use super::admission::AdmissionDriver;
-use super::inspect::{broadcast, gather};
+use super::inspect::gather;
 use crate::answer::Answer;
 use crate::engine::client::{Command, Link, Replay};
 use crate::engine::shared::{Core, Membership};
@@ -241,11 +241,16 @@ pub(super) async fn delete_period(
         });
 
         // Where a missing record proves nothing, a placeholder says that the job is due.
-        let placeholder = (has_evicted.contains(master))
-            .then(|| ask(&[b"SET", &record_key, FORGOTTEN, b"NX"]));
+        let placeholder =
+            (has_evicted.contains(master)).then(|| ask(&[b"SET", &record_key, FORGOTTEN, b"NX"]));
 
         // A master with nothing to change still has to answer.
-        let commands = [Some(ask(&[b"GET", &record_key])), delete, placeholder, vouch];
+        let commands = [
+            Some(ask(&[b"GET", &record_key])),
+            delete,
+            placeholder,
+            vouch,
+        ];
         Command::Many(commands.into_iter().flatten().collect())
     };
     let results = gather(engine, answered, Replay::Always, timeout, delete).await;
@@ -258,8 +263,8 @@ pub(super) async fn delete_period(
     if answers.iter().filter(|answer| answer.is_granted()).count() < engine.core.quorum() {
         let start = |master| str::from_utf8(record(master)?).ok()?.parse().ok();
         if let Some(latest) = answered.iter().filter_map(start).max() {
-            let restore = [raise_keys(&[(record_key.to_vec(), latest)])];
-            drop(broadcast(engine, answered, Replay::Always, &restore).await);
+            let restore = |_| Command::one(raise_keys(&[(record_key.to_vec(), latest)]));
+            gather(engine, answered, Replay::Always, timeout, restore).await;
         }
     }
     answers

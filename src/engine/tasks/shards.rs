@@ -5,10 +5,10 @@
 //! since a proxy may send a plain read to a replica.
 
 use super::TaskContext;
-use super::inspect::broadcast;
-use crate::engine::client::Replay;
+use super::inspect::gather;
+use crate::engine::client::{Command, Replay};
 use crate::engine::shared::Claim;
-use crate::master::commands::entry;
+use crate::master::commands::{entry, parse};
 use crate::master::{Fault, FaultKind, Key, Script};
 use crate::quorum::Members;
 use redis::Value;
@@ -21,22 +21,26 @@ pub(super) async fn find_misplaced(engine: &TaskContext, claim: &Claim) -> Optio
     let keys = claim.keys.as_slice();
     let mut reads = Vec::from_iter(keys.iter().map(|key| entry::find_own(key)));
     reads.push(Script::Existing.eval(keys.iter()));
-    let results = broadcast(engine, masters, Replay::Always, &reads).await;
+    let read = |_| Command::Many(reads.clone());
+    let results = gather(engine, masters, Replay::Always, engine.core.timeout(), read).await;
 
-    results.enumerate().find_map(|(master, replies)| {
-        let mut replies = replies.ok()?;
-        let on_own_shard = replies.by_ref().take(keys.len());
-        let lacks_token = Vec::from_iter(on_own_shard.map(|reply| lacks(claim, reply)));
-        let on_first_shard = entry::parse_existing(replies.next()).ok()?;
+    results
+        .into_iter()
+        .enumerate()
+        .find_map(|(master, replies)| {
+            let mut replies = parse::values(replies.ok()?);
+            let on_own_shard = replies.by_ref().take(keys.len());
+            let lacks_token = Vec::from_iter(on_own_shard.map(|reply| lacks(claim, reply)));
+            let on_first_shard = entry::parse_existing(replies.next()).ok()?;
 
-        // Without its first key, the lock itself is gone from this master.
-        if lacks_token[0] {
-            return None;
-        }
-        let is_misplaced = |&index: &usize| lacks_token.get(index) == Some(&true);
-        let index = on_first_shard.into_iter().find(is_misplaced)?;
-        Some((master, Key::clone(&keys[index])))
-    })
+            // Without its first key, the lock itself is gone from this master.
+            if lacks_token[0] {
+                return None;
+            }
+            let is_misplaced = |&index: &usize| lacks_token.get(index) == Some(&true);
+            let index = on_first_shard.into_iter().find(is_misplaced)?;
+            Some((master, Key::clone(&keys[index])))
+        })
 }
 
 /// Whether the reply proves that the key does not hold the claim's token.

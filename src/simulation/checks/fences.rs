@@ -120,7 +120,7 @@ fn may_have_lost_a_quorum(world: &World<'_>, history: &History, request: &Reques
 fn check_storage(world: &World<'_>, history: &mut History, request: &Request) {
     let is_permanent = |key: &[u8]| {
         let mut stored = world.servers.iter().filter_map(|server| server.string(key));
-        stored.any(|(_, expiry)| expiry.is_none())
+        stored.any(|(_, ms_left)| ms_left < 0)
     };
     let tag = world.tag().trim_end_matches(':');
     if !request.job.is_fenced() || !is_permanent(format!("{FLOOR_FLAG_KEY}{tag}").as_bytes()) {

@@ -96,7 +96,7 @@ pub(super) async fn watch_masters(world: &World<'_>) {
     let mut strays = cleanup::Strays::default();
     loop {
         sleep(INSPECT_EVERY).await;
-        ledgers::note_ledgers(world);
+        note_ledgers(world);
         holds::inspect(world);
         fences::inspect(world);
         strays.inspect(world);

@@ -1,6 +1,6 @@
 //! Differential test of the ledger's scripts.
 
-use super::{Draw, ROUNDS, ask_server, call, flush, keys, normalized, words};
+use super::{Draw, ROUNDS, ask_server, call, flush, keys, normalized, random_floored, words};
 use crate::master::commands::counters::acquire_floored;
 use crate::master::commands::ledger::{self, Action, entries};
 use crate::master::{DeleteCommand, LEDGER_KEY, Memory, NotifyMode, ask, merge, primitive_for};
@@ -25,7 +25,10 @@ fn random_call(draw: &mut Draw, operation: u64, kind: Kind, is_set: bool) -> Cmd
     let primitive = primitive_for(kind, &keys, operation == 0);
 
     let (call, action) = match operation {
-        1 if kind == Kind::Exclusive => (acquire_floored(&keys, &token, ttl), Action::Take),
+        1 if kind == Kind::Exclusive => {
+            let floored = random_floored(draw);
+            (acquire_floored(&keys, &token, ttl, &floored), Action::Take)
+        }
         0..=2 => (primitive.acquire(&keys, &token, ttl), Action::Take),
         3 => (primitive.recreate(&keys, &token, ttl), Action::Take),
         4 => (primitive.extend(&keys, &token, ttl), Action::Keep),

@@ -176,15 +176,15 @@ pub(super) fn list(names: &[String]) -> String {
     }
 }
 
-/// Groups master indices by equal text, in order of first appearance.
-pub(super) fn group_equal(
-    texts: impl Iterator<Item = (usize, String)>,
-) -> Vec<(Vec<usize>, String)> {
-    let mut groups: Vec<(Vec<usize>, String)> = Vec::new();
-    for (index, text) in texts {
-        match groups.iter_mut().find(|(_, of)| *of == text) {
+/// Groups master indices by equal value, in order of first appearance.
+pub(super) fn group_equal<T: PartialEq>(
+    values: impl Iterator<Item = (usize, T)>,
+) -> Vec<(Vec<usize>, T)> {
+    let mut groups: Vec<(Vec<usize>, T)> = Vec::new();
+    for (index, value) in values {
+        match groups.iter_mut().find(|(_, of)| *of == value) {
             Some((indices, _)) => indices.push(index),
-            None => groups.push((vec![index], text)),
+            None => groups.push((vec![index], value)),
         }
     }
     groups
