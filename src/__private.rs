@@ -17,8 +17,8 @@ pub use crate::postgres::listing::{ListedLock, Listing, list_locks};
 pub use crate::quorum::eviction::Eviction;
 pub use crate::telemetry::{categories_warning, samples};
 
-/// Makes a handle ignore the ledger. That is for locks that other code may release with a bare `DEL`,
-/// which would leave their entries.
+/// Makes a handle ignore the ledger. That is for one that takes no locks, or whose locks other code may
+/// release with a bare `DEL`, which would leave their entries.
 pub fn without_ledger(mut builder: crate::Builder) -> crate::Builder {
     builder.keeps_ledger = false;
     builder

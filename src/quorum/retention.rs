@@ -4,6 +4,8 @@
 //! The `allkeys-*` policies evict such keys, and nothing says which. So after the first eviction, a
 //! missing key proves nothing. Nor does a counter that is present: any attempt may have recreated it.
 
+use super::Eviction;
+
 /// What eviction means for a master's permanent keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Retention {
@@ -20,7 +22,7 @@ impl Retention {
     /// The state after a further report of the same process, with its `maxmemory_policy` and its
     /// `evicted_keys`. Neither a new policy nor a reset of the statistics brings a key back.
     pub(crate) fn after(self, policy: Option<&str>, evicted_keys: Option<u64>) -> Self {
-        let evicts_any_key = policy.is_some_and(|policy| policy.starts_with("allkeys-"));
+        let evicts_any_key = Eviction::of(policy, None) == Eviction::AllKeys;
         let has_evicted = evicted_keys != Some(0);
 
         match self {
@@ -49,6 +51,7 @@ mod tests {
             (Kept, Some("allkeys-lru"), Some(0), AtRisk),
             (Kept, Some("allkeys-random"), Some(1), Evicted),
             (Kept, Some("allkeys-lfu"), None, Evicted),
+            (Kept, Some("eviction"), Some(1), Evicted),
             (AtRisk, Some("noeviction"), Some(0), Kept),
             (AtRisk, Some("noeviction"), Some(1), Evicted),
             (Evicted, Some("noeviction"), Some(1), Evicted),

@@ -56,7 +56,10 @@ pub(crate) fn sources(folders: &[&str]) -> Vec<File> {
 pub(crate) fn files_with(extensions: &[&str], folders: &[&str]) -> Vec<File> {
     let mut paths = Vec::new();
     for folder in folders {
-        walk(&root().join(folder), extensions, &mut paths);
+        match root().join(folder) {
+            file if file.is_file() => paths.push(file),
+            folder => walk(&folder, extensions, &mut paths),
+        }
     }
     paths.sort();
     let relative = |path: &Path| {

@@ -147,6 +147,7 @@ fn file_of(expression: &str) -> Option<String> {
         "src/lock",
         "src/master/group",
         "src/quorum/admission",
+        "src/quorum/eviction.rs",
         "src/quorum/rival",
     ]);
     let mut places = files

@@ -116,7 +116,8 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
         Action::Doctor(args) => runtime.block_on(session::run_unconnected(&settings, async || {
             doctor::doctor(&settings, &args).await
         })),
-        Action::Bench(args) => runtime.block_on(session::run_with(
+        Action::Bench(args) => runtime.block_on(session::run_on(
+            quorumlock::Redlock::builder(),
             &settings,
             quorumlock::Restarts::Off,
             None,

@@ -75,7 +75,7 @@ impl EvictionWatch {
     }
 
     /// A number above every token that was issued before the latest reading, if the clocks agree.
-    pub(crate) fn clock(&self) -> Option<Fence> {
+    pub(crate) fn clock_floor(&self) -> Option<Fence> {
         self.clock
     }
 }

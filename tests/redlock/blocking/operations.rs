@@ -153,7 +153,9 @@ fn work_continues_after_loss_until_it_checks_and_then_fails() {
     let fleet = Fleet::start(3);
     let redlock = connect_blocking(&fleet);
     let request = || {
-        redlock.force_release("a").unwrap();
+        for server in fleet.iter() {
+            server.command(&["DEL", "a"]).unwrap();
+        }
         redlock.lock("a").ttl(TTL)
     };
     let outcome = request().run(|held| {

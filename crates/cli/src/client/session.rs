@@ -59,17 +59,8 @@ pub(crate) fn read_only(settings: &Settings) -> Restarts {
     }
 }
 
-/// Like [`run`], with an explicit restart policy and without holder records.
-pub(crate) async fn run_with(
-    settings: &Settings,
-    restarts: Restarts,
-    waiting: Option<&Waiting>,
-    work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
-) -> Result<Exit, Failure> {
-    run_on(Redlock::builder(), settings, restarts, waiting, work).await
-}
-
-async fn run_on(
+/// Like [`run`], with an explicit `builder` and restart policy.
+pub(crate) async fn run_on(
     builder: Builder,
     settings: &Settings,
     restarts: Restarts,

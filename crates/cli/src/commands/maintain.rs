@@ -27,7 +27,10 @@ pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Resul
         Maintenance::Admit { .. } | Maintenance::SetMaxTtl { .. } => Restarts::Off,
         Maintenance::Repair { .. } => settings.restarts(),
     };
-    session::run_with(settings, restarts, None, work).await
+
+    // Nothing is locked, and creating a ledger could make a nearly full master evict a lock.
+    let builder = quorumlock::__private::without_ledger(Redlock::builder());
+    session::run_on(builder, settings, restarts, None, work).await
 }
 
 async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Failure> {

@@ -9,11 +9,8 @@ fn an_evicted_lock_stays_held_for_every_command_until_it_is_released() {
     let settings = ["--maxmemory", "8mb", "--maxmemory-policy", "volatile-lru"];
     let fleet = Fleet::with(1, |_| Server::builder().args(settings)).unwrap();
     let run = |line: &str| output(on(&fleet), words(line));
-    let token = run("acquire job:a --ttl 60s")
-        .expect(0)
-        .out
-        .trim()
-        .to_owned();
+    let acquired = run("acquire job:a --ttl 60s --json").json();
+    let token = acquired["token"].as_str().unwrap();
     run("acquire job:b --ttl 60s").expect(0);
 
     fleet[0].command(&words("CONFIG SET maxmemory 1")).unwrap();
@@ -30,7 +27,7 @@ fn an_evicted_lock_stays_held_for_every_command_until_it_is_released() {
         assert!(said.out.contains("held"), "{line}: {said:?}");
     }
 
-    run(&format!("release job:a --token {token}"));
+    run(&format!("release job:a --token {token}")).expect(76);
     run("release job:b --force").expect(0);
     for name in ["job:a", "job:b"] {
         run(&format!("run {name} --wait 0s -- true")).expect(0);

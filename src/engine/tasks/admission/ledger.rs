@@ -95,7 +95,7 @@ impl AdmissionDriver {
         };
 
         let mut holds = engine.holds();
-        holds.retain(|lock| lock.claim.granted.get().contains(master));
+        holds.retain(|hold| hold.claim.granted.get().contains(master));
         let mut is_complete = true;
         for page in holds.chunks(LOCKS_PER_PAGE) {
             is_complete &= !join_all(page.iter().map(enter)).await.contains(&false);

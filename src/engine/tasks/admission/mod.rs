@@ -283,7 +283,7 @@ impl AdmissionDriver {
             .filter_map(|entry| entry.ledger.as_ref());
         let ends = ledgers
             .map(|ledger| ledger.complete_at)
-            .filter(|end| *end > now);
+            .filter(|complete_at| *complete_at > now);
         let due = retries.chain(ends).chain(state.machine.next_due(now)).min();
         due.unwrap_or(Moment::MAX)
     }

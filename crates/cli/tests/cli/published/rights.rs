@@ -380,7 +380,7 @@ const OTHERS: [&str; 5] = ["extend", "doctor", "study", "completions", "help"];
 #[ignore = "slow"]
 fn every_subcommand_works_with_the_published_permissions() {
     let fleet = Fleet::start(3);
-    let urls: Vec<_> = fleet.iter().map(|of| user(of, "quorumlock", "")).collect();
+    let urls: Vec<_> = fleet.iter().map(|of| user_without(of, &[])).collect();
     let command = || {
         let mut command = on_urls(&urls);
         command.env("QUORUMLOCK_PREFIX", PREFIX);

@@ -62,7 +62,7 @@ const COUNTER_OVERHEAD: u64 = 56;
 /// Counters are reported once they take this percentage of the memory limit.
 const LARGE_SHARE: u64 = 25;
 
-pub(super) const REMEDY_FOR_COUNTERS: &str = "Migrate with `quorumlock masters bound-fences`, which frees the counters' memory, also on full masters. It cannot be undone, so follow 'Bounded storage' in docs/counters.md.";
+pub(super) const REMEDY_FOR_COUNTERS: &str = "Migrate with `quorumlock masters bound-fences`, which frees the counters' memory, also on full masters. It cannot be undone, so follow 'Switching an older deployment' in docs/counters.md.";
 
 /// The estimated percentage of a master's memory limit that permanent counters take, if it is large.
 pub(super) fn large_share(deployment: &Deployment, index: usize) -> Option<u64> {

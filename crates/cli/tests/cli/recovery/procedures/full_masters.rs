@@ -76,8 +76,8 @@ fn assert_nothing_is_forgotten(fleet: &Fleet) {
 }
 
 #[test]
-fn a_new_deployment_is_bounded_from_its_first_lock() {
-    let [bound, _] = printed("counters.md", "Bounded storage");
+fn masters_that_are_switched_before_their_first_lock_keep_no_counter() {
+    let [bound, _] = printed("counters.md", "Switching an older deployment");
     for mode in ["default", "strict"] {
         let fleet = start(3);
         let operator = operator(&fleet.urls()).with("RESTARTS", mode);
@@ -115,7 +115,7 @@ fn doctor_names_the_counters_and_their_migration_fills_no_master() {
     fill_to(&fleet, 85);
     assert!(remedy(&operator, "head_room").contains("bound-fences"));
 
-    let [bound, repair] = printed("counters.md", "Bounded storage");
+    let [bound, repair] = printed("counters.md", "Switching an older deployment");
     tell(&fleet, "ACL SETUSER quorumlock -incr");
     tell(&fleet, "ACL SETUSER billing -incr");
     assert_undisturbed(&teams(&fleet.urls()), || {
@@ -155,7 +155,7 @@ fn doctor_blames_counters_only_if_they_fill_the_master() {
 fn a_migration_that_would_fill_a_master_changes_nothing() {
     let fleet = in_use();
     let operator = operator(&fleet.urls());
-    let [bound, _] = printed("counters.md", "Bounded storage");
+    let [bound, _] = printed("counters.md", "Switching an older deployment");
     let leave_little_room = || set_limit(&fleet[2..], |used| used + 400_000);
 
     leave_little_room();
@@ -329,7 +329,7 @@ fn a_record_that_only_informs_doctor_fails_no_repair() {
 #[test]
 fn the_migration_works_without_pttl() {
     let fleet = in_use();
-    let [bound, _] = printed("counters.md", "Bounded storage");
+    let [bound, _] = printed("counters.md", "Switching an older deployment");
     add_counters(&fleet, 5_000);
     tell(&fleet, "ACL SETUSER operator -pttl");
 
@@ -341,7 +341,7 @@ fn the_migration_works_without_pttl() {
 #[test]
 fn a_cache_at_its_limit_is_migrated() {
     let fleet = start(1);
-    let [bound, _] = printed("counters.md", "Bounded storage");
+    let [bound, _] = printed("counters.md", "Switching an older deployment");
     add_keys(&fleet, "cache:", 20_000);
     tell(&fleet, "CONFIG SET maxmemory-policy allkeys-lru");
     set_limit(&fleet, |used| used + 400_000);
