@@ -73,7 +73,7 @@ def test_interruption_at_any_point_leaves_no_lock(memory, form, options):
     kept = []  # Tracebacks and lock objects stay alive, so no destructor can do the clean-up.
     for step in itertools.count():
         lock = memory.lock(f"k{step}", **options)
-        call = lock(int) if form == "decorator" else lambda lock=lock: use_with(lock)
+        call = lock(lambda: 0) if form == "decorator" else lambda lock=lock: use_with(lock)
         caught = None
         with interrupted_at(step) as fired:
             try:
@@ -308,7 +308,7 @@ def test_current_is_the_outer_lock_again_after_an_inner_call(memory):
     @memory.lock("outer")
     async def outer():
         held = quorumlock.current()
-        memory.lock("inner")(int)()
+        memory.lock("inner")(lambda: 0)()
         assert quorumlock.current() is held
         await memory.lock("inner")(asyncio.sleep)(0)
         assert quorumlock.current() is held

@@ -346,7 +346,9 @@ def test_errors_on_several_masters_have_redis_pys_texts(client, memory, key):
     assert list(texts(compat.Lock, memory, memory.steal)) == list(theirs)
 
 
-@pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])
+@pytest.mark.parametrize(
+    "policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"]
+)
 @pytest.mark.parametrize("rights", ["+info", "-info"])
 def test_a_full_server_gives_a_lock_without_a_timeout_no_second_holder(policy, rights, caplog):
     with servers.redis("--maxmemory", "8mb", "--maxmemory-policy", policy) as server:

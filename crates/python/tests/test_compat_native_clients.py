@@ -202,8 +202,9 @@ def test_unwatched_server_without_native_tls_warns_once(tls, rules, caplog):
         for _ in range(2):
             with tls.client.lock("app:k", blocking=False):
                 tls.skipped += 60
-    [warning] = caplog.messages
+    *about_policy, warning = caplog.messages
     assert "no watchdog and no quarantine" in warning
+    assert ["eviction policy" in text for text in about_policy] == [True] * (rules == "-info")
 
 
 @pytest.mark.parametrize("mode", ["default", "strict"])

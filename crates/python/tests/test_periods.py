@@ -46,6 +46,7 @@ def test_forgotten_job_is_due_again(memory):
     assert asyncio.run(memory.forget_async("k")) == recorded < datetime.now(UTC)
     assert (memory.status("k").last_period, job()) == (None, "ran")
     memory.fail(0)
+    memory.fail(1)
     with pytest.raises(NoQuorum):
         memory.forget("k")
 
@@ -328,12 +329,12 @@ def test_status_shows_readers_and_waiters(redlock, fleet, key):
     read = redlock.lock(key, shared=True)
     with Redlock(fleet.urls) as other, ThreadPoolExecutor() as pool:
         with read, read:
-            writer = pool.submit(other.lock(key)(int))
+            writer = pool.submit(other.lock(key)(lambda: 0))
             wait_until(lambda: redlock.status(key).waiting_writers == 1)
             assert redlock.status(key)[:4] == ("shared", None, None, 2)
         writer.result()
         with redlock.lock(key, fenced=True) as held:
-            pool.submit(other.lock(key)(int))
+            pool.submit(other.lock(key)(lambda: 0))
             wait_until(lambda: redlock.status(key).waiters == 1)
             assert (redlock.status(key).state, redlock.status(key).fence) == ("held", held.fence)
 

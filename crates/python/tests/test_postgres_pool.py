@@ -1,4 +1,4 @@
-"""What the package tells the PostgreSQL client about nesting, and what it hears about the server."""
+"""What the package tells the PostgreSQL client about nesting, and hears about the server."""
 
 import asyncio
 import threading

@@ -147,7 +147,7 @@ def test_both_blocks_need_the_option(either, key, outer, inner):
 def test_hint_is_logged_and_given_only_where_it_can_help(memory, logged, monkeypatch):
     monkeypatch.setattr(_monitor, "LONG_WAIT_SECONDS", 1)
     with ThreadPoolExecutor(1) as pool, memory.lock("k"):
-        pool.submit(memory.lock("k")(int))
+        pool.submit(memory.lock("k")(lambda: 0))
         logged("still waiting", "reentrant=True")
     memory.steal("stolen")
     with memory.lock("permit", permits=1):
@@ -535,17 +535,17 @@ def test_nested_request_for_more_validity_than_remains(memory):
 
 
 def test_part_of_a_set_nests(memory):
-    nesting(memory, "b", fenced=True)(int)()
+    nesting(memory, "b", fenced=True)(lambda: 0)()
     with nesting(memory, ["a", "b"], fenced=True) as both, nesting(memory, b"b") as part:
         assert (part.resources, part.fences) == ((b"b",), {b"b": both.fences["b"]})
     with nesting(memory, "a"), nesting(memory, "b"), pytest.raises(InvalidArgument):
-        nesting(memory, ["a", "b"])(int)()
+        nesting(memory, ["a", "b"])(lambda: 0)()
 
 
 def test_loss_is_raised_by_each_block_and_reported_once(memory, caplog):
     losses, others, left = queue.Queue(), queue.Queue(), queue.Queue()
     with pytest.raises(LockLost), nesting(memory, on_loss=losses.put):
-        nesting(memory, on_loss=left.put)(int)()
+        nesting(memory, on_loss=left.put)(lambda: 0)()
         with pytest.raises(LockLost), nesting(memory, on_loss=losses.put):
             with pytest.raises(LockLost), nesting(memory, on_loss=others.put):
                 memory.steal("k")

@@ -44,7 +44,7 @@ def test_template_is_found_on_a_wrapped_coroutine_function(memory, caplog):
 @pytest.mark.parametrize("name", ["{locks}:payment", '{"payment": 7}', "{payment", "{}", b"\xff{"])
 def test_other_braces_are_no_template(memory, caplog, name):
     assert memory.lock(name)(lambda payment: payment)(7) == 7
-    assert memory.lock(name)(int)("7") == 7  # It has no signature.
+    assert memory.lock(name)(max)(7, 3) == 7  # It has no signature.
     assert memory.locked("{{payment}}:{payment}")(lambda payment: payment)(7) == 7
     assert not messages(caplog, "`locked`")
 
@@ -143,7 +143,7 @@ def test_frozen_loop_is_logged_with_its_remedy(memory, logged, monkeypatch):
     async def main():
         with memory.lock("frozen") as held:
             message = asyncio.get_running_loop().run_in_executor(None, unfreeze, held)
-            await in_another_task(memory.lock("frozen")(int))
+            await in_another_task(memory.lock("frozen")(lambda: 0))
             return await message
 
     assert "hint: use `async with`" in asyncio.run(main())

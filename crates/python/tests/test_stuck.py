@@ -65,7 +65,7 @@ def test_long_wait_names_the_holder(program, redlock, key, logged, monkeypatch):
     hung = program(HUNG)
     servers.wait_until(lambda: redlock.status(key).holder)
     with ThreadPoolExecutor() as pool:
-        pool.submit(redlock.lock(key)(int))
+        pool.submit(redlock.lock(key)(lambda: 0))
         try:
             assert logged("still waiting", key, f"holder: pid {hung.pid} ").levelname == "WARNING"
         finally:

@@ -131,7 +131,7 @@ def test_failing_minority_and_its_recovery_are_logged(memory, logged, monkeypatc
 
 def test_long_wait_is_logged_once_for_all_waiters(either, key, logged, monkeypatch, caplog):
     monkeypatch.setattr(_monitor, "LONG_WAIT_SECONDS", 1)
-    work = either.lock(key)(int)
+    work = either.lock(key)(lambda: 0)
     with ThreadPoolExecutor(5) as pool, either.lock(key):
         for _ in range(5):
             pool.submit(work)

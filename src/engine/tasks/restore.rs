@@ -129,7 +129,7 @@ impl Restorer {
             intact: voters,
             may_repeat: false,
             floor: self.repairs.floor.get(),
-            bounded: self.bounded(voters),
+            bounded: self.bounded(),
         };
         let mut trusted = voters;
         for master in voters.iter() {
@@ -171,13 +171,15 @@ impl Restorer {
         // The read may have found a higher floor, and a master may have lost data again meanwhile
         // (invariant 2).
         counters.floor = self.repairs.floor.get();
-        counters.bounded = self.bounded(voters);
+        counters.bounded = self.bounded();
         let intact = counters.intact.iter();
         counters.intact = intact.filter(|master| run.is_unchanged(*master)).collect();
         counters
     }
 
-    fn bounded(&self, masters: Members) -> Members {
+    /// Not only voters, since a master can be admitted before the attempt begins.
+    fn bounded(&self) -> Members {
+        let masters = self.engine.core.all_masters();
         let is_bounded = |master: &usize| self.repairs.creates_floors(*master);
         masters.iter().filter(is_bounded).collect()
     }

@@ -100,7 +100,7 @@ pub(super) async fn known(
 
         let checked = Command::Checked(Vec::new(), Some(check));
         match engine.request(master, checked).await {
-            Ok(_) => return Some(Trust::INTACT),
+            Ok(_) => return Some(admission.trust_in_ledger(master, since)),
             Err(fault) if fault.kind() != FaultKind::NotAdmitted => {
                 return Some(Trust::failed(fault));
             }

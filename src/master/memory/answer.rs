@@ -204,6 +204,7 @@ fn hello() -> Value {
         ("server", text("valkey")),
         ("version", text("9.0.0")),
         ("proto", Value::Int(3)),
+        ("id", Value::Int(1)),
         ("mode", text("standalone")),
         ("role", text("master")),
     ];

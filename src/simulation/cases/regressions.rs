@@ -1,4 +1,6 @@
 //! Shrunk plans of faults that the search has found. Each runs under several seeds.
+//!
+//! With `QUORUMLOCK_TRACE` set, they print their traffic.
 
 use crate::lock::Restarts::*;
 use crate::simulation::checks::HEALTHY_GAP;
@@ -7,7 +9,7 @@ use crate::simulation::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job, Job::*, Kind::*, Link, Millis, Plan,
     Procedure::*, TTL, Threads, Usage::*,
 };
-use crate::simulation::world;
+use crate::simulation::{search, world};
 
 pub(super) fn passes(plan: &Plan) {
     passing_histories(plan);
@@ -16,13 +18,15 @@ pub(super) fn passes(plan: &Plan) {
 pub(super) fn passing_histories(plan: &Plan) -> Vec<History> {
     let mut histories = Vec::new();
     for seed in plan.seed..plan.seed + 2 {
-        let report = world::run(
-            &Plan {
-                seed,
-                ..plan.clone()
-            },
-            false,
-        );
+        let plan = Plan {
+            seed,
+            ..plan.clone()
+        };
+        if std::env::var_os("QUORUMLOCK_TRACE").is_some() {
+            println!("{}", search::trace(&plan));
+        }
+
+        let report = world::run(&plan, false);
         assert!(
             report.violations.is_empty(),
             "seed {seed}: {:?}",

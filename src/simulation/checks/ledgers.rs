@@ -65,3 +65,11 @@ pub(super) fn has_lost_ledger(history: &History, master: usize, since: Millis) -
             && (since..=now()).contains(&fault.1)
     })
 }
+
+/// Whether a master has evicted the keys of locks since that time.
+pub(super) fn has_evicted_locks(history: &History, since: Millis) -> bool {
+    history.faults.iter().any(|fault| {
+        matches!(fault.0, Kind::Fill(_, Victims::Locks | Victims::All))
+            && (since..=now()).contains(&fault.1)
+    })
+}

@@ -7,6 +7,7 @@ use super::super::plan::{Fault, Job, Kind, Millis, Plan, TIMEOUT};
 use super::super::time::now;
 use super::super::world::World;
 use super::holds::{has_keys, valid_until};
+use super::ledgers::has_evicted_locks;
 use super::roll_calls::time_in_roll_calls;
 use super::{Check, Violation};
 use crate::answer::MasterAnswer;
@@ -376,7 +377,9 @@ impl Releasing {
                     || copies(world, request, &self.held) < quorum_of(request.list.len())
             }
             Ok(Released::NoLongerOurs) => {
-                self.valid_until.is_none_or(|end| end <= now()) || health.has_lost_keys()
+                self.valid_until.is_none_or(|end| end <= now())
+                    || health.has_lost_keys()
+                    || has_evicted_locks(history, now().saturating_sub(2 * world.plan.ttl))
             }
             Err(error) => error.is_unreachable() && !is_forced && !health.are_all_healthy(request),
         };

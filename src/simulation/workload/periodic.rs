@@ -103,8 +103,9 @@ impl<'a> Task<'a> {
             .as_millis();
         let has_it = |master: &&usize| {
             let record = self.world.servers[self.world.server_index(**master)].string(&key);
+            // A placeholder is negative.
             record.is_some_and(|(text, _)| {
-                str::from_utf8(&text).unwrap().parse::<u128>().unwrap() >= start
+                str::from_utf8(&text).unwrap().parse::<i128>().unwrap() >= start.cast_signed()
             })
         };
         request.list.iter().filter(has_it).count() >= quorum_of(request.list.len())

@@ -8,7 +8,7 @@
 
 use super::AdmissionDriver;
 use crate::engine::client::Command;
-use crate::engine::shared::LockState;
+use crate::engine::shared::{LockState, Trust};
 use crate::master::commands::ledger::{self, Ledger, Tended};
 use crate::master::commands::parse::{self, into_result};
 use crate::master::{Fault, FaultKind, ask, server_time};
@@ -104,6 +104,19 @@ impl AdmissionDriver {
         Some(())
     }
 
+    /// Judges an answer from `read_at` or later, of a master that votes now. Holders may have entered
+    /// their locks only after that read.
+    pub(in crate::engine::tasks) fn trust_in_ledger(
+        &self,
+        master: usize,
+        read_at: Moment,
+    ) -> Trust {
+        match &self.state.borrow().masters[master].ledger {
+            Some(ledger) if ledger.complete_at > read_at => Trust::failed(too_new()),
+            _ => Trust::INTACT,
+        }
+    }
+
     /// Fails unless the master's ledger listed every holder when it was read, at `read_at` or later.
     ///
     /// This is for a read-only handle, which has no vote to go by and creates no ledger.
@@ -143,11 +156,14 @@ impl AdmissionDriver {
 
         match age {
             Some(age) if age < roll_call.saturating_add(clock::now().since(read_at)) => {
-                let detail =
-                    "it has evicted keys, and its ledger is too new to list every held lock";
-                Err(Fault::with_detail(FaultKind::NotAdmitted, detail))
+                Err(too_new())
             }
             _ => Ok(()),
         }
     }
+}
+
+fn too_new() -> Fault {
+    let detail = "it can evict its ledger, which is too new to list every held lock";
+    Fault::with_detail(FaultKind::NotAdmitted, detail)
 }

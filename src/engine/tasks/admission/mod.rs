@@ -201,9 +201,14 @@ impl AdmissionDriver {
             && (voting + 1..=voting + waiting).contains(&self.engine.quorum_config.quorum());
 
         let in_roll_call = awaits_ledgers || state.machine.awaits_roll_call(now);
+
+        // An admission that only takes round trips, as of masters that are declared new, lengthens no wait.
+        let has_time_left = |master| matches!(state.machine.view(master).known, Known::Fresh(ends_at) if now < ends_at);
+        let may_begin = awaits_ledgers || (0..voters.len()).any(has_time_left);
+
         let mut roll_call = lock(&self.engine.core.roll_call);
         match (roll_call.end == Moment::MAX, in_roll_call) {
-            (false, true) => *roll_call = now..Moment::MAX,
+            (false, true) if may_begin => *roll_call = now..Moment::MAX,
             (true, false) => roll_call.end = now,
             _ => {}
         }

@@ -109,7 +109,7 @@ class _PlainLock(Judge):
                 _attempt.set(outer)
 
     async def _evicts_expiring_keys(self, server: Server) -> bool:
-        """Whether the watchdog's expiry may expose a key to an eviction that redis-py's is spared."""
+        """Whether a watchdog's expiry may expose a key to an eviction that spares redis-py's."""
         history = server.history
         if (now := _clock.monotonic()) < history.policy_due_at:
             return history.evicts_expiring_keys
