@@ -4,9 +4,10 @@
 //! the lock or exits, even if no request reaches a master: being excluded before it can send one
 //! also tests mutual exclusion.
 
+use super::faults::{FaultLog, InjectedFault};
 use super::{Claim, Findings};
 use crate::history::{Answer, Effect, EventKind, History, RequestKind, TokenId};
-use crate::plan::{FaultKind, Plan, Trigger};
+use crate::plan::{FaultKind, LockStrategy, Plan, Trigger};
 use crate::time::Time;
 use quorumlock::quorum::AcquireOutcome;
 
@@ -26,6 +27,8 @@ pub(super) struct Coverage {
     holds: Vec<Hold>,
     /// For each client, whether it is waiting for the lock.
     wants: Vec<bool>,
+    /// For each client, whether it was refused the lock or has lost it.
+    had_setback: Vec<bool>,
     /// The unique (job, attempt) pairs that accessed the resource.
     accesses: Vec<(u8, TokenId)>,
 }
@@ -37,18 +40,28 @@ struct Hold {
     until: Time,
     /// The holder has not released or lost it. It may still have expired.
     is_claimed: bool,
-    /// The holder released it or crashed, so no further write can follow.
-    is_over: bool,
+    /// The holder has yet to write: it has not written, found the job done, released or crashed.
+    owes_write: bool,
+    has_accessed: bool,
     is_fenced: bool,
 }
 
 impl Coverage {
     /// Marks every claim that something threatened in this history.
-    pub(super) fn find(&mut self, plan: &Plan, history: &History, findings: &mut Findings) {
+    pub(super) fn find(
+        &mut self,
+        plan: &Plan,
+        history: &History,
+        faults: &FaultLog,
+        findings: &mut Findings,
+    ) {
         self.holds.clear();
         self.accesses.clear();
         self.wants.clear();
         self.wants.resize(plan.clients.len(), false);
+        self.had_setback.clear();
+        self.had_setback.resize(plan.clients.len(), false);
+
         for event in &history.events {
             let now = event.at;
             match event.what {
@@ -56,8 +69,8 @@ impl Coverage {
                     self.wants[usize::from(token.client)] = true;
                     self.contend(findings, now);
                 }
-                EventKind::Refused(_, outcome) => {
-                    findings.mark_tested(Claim::Progress);
+                EventKind::Refused(token, outcome) => {
+                    self.had_setback[usize::from(token.client)] = true;
                     if outcome == AcquireOutcome::TooSlow {
                         findings.mark_tested(Claim::Alive);
                     }
@@ -67,7 +80,7 @@ impl Coverage {
                     until,
                     fence,
                 } => {
-                    self.begin_hold(plan, findings, (token, now, until), fence > 0);
+                    self.begin_hold(findings, token, until, fence > 0);
                     self.contend(findings, now);
                 }
                 EventKind::Extended(token, until) => {
@@ -76,7 +89,10 @@ impl Coverage {
                     }
                     self.contend(findings, now);
                 }
-                EventKind::Lost(token, _) => self.end_hold(token, false),
+                EventKind::Lost(token, _) => {
+                    self.had_setback[usize::from(token.client)] = true;
+                    self.end_hold(token, false);
+                }
                 EventKind::Releases(token) => self.end_hold(token, true),
                 EventKind::Done(message, Effect::Foreign)
                     if matches!(
@@ -86,15 +102,28 @@ impl Coverage {
                 {
                     findings.mark_tested(Claim::OwnKeysOnly);
                 }
-                EventKind::Looked { token, job, answer }
-                | EventKind::Charged { token, job, answer } => {
-                    self.note_request(findings, token, job, answer);
+                EventKind::Looked { token, job, answer } => {
+                    self.note_job(findings, token, job);
+                    // A periodic job reads from the masters, not from the resource.
+                    if plan.model.period.is_none() {
+                        self.note_access(findings, token, false);
+                    }
+                    if let (Answer::Again, Some(hold)) = (answer, self.hold(token)) {
+                        hold.owes_write = false;
+                    }
                 }
-                EventKind::Finished(client) | EventKind::GivesUp(client) => {
+                EventKind::Charged { token, job, .. } => {
+                    self.note_job(findings, token, job);
+                    self.note_access(findings, token, true);
+                }
+                EventKind::Finished(client) => {
                     self.wants[usize::from(client)] = false;
+                    if self.had_setback[usize::from(client)] || was_hit(plan, faults, client, now) {
+                        findings.mark_tested(Claim::Progress);
+                    }
                 }
+                EventKind::GivesUp(client) => self.wants[usize::from(client)] = false,
                 EventKind::FaultBegins(fault) => {
-                    findings.mark_tested(Claim::Progress);
                     if let FaultKind::Crash(client) = plan.faults[usize::from(fault)].kind {
                         self.note_crash(client);
                     }
@@ -135,40 +164,30 @@ impl Coverage {
 
     fn begin_hold(
         &mut self,
-        plan: &Plan,
         findings: &mut Findings,
-        (token, now, until): (TokenId, Time, Time),
+        token: TokenId,
+        until: Time,
         is_fenced: bool,
     ) {
         self.wants[usize::from(token.client)] = false;
-        // Acquiring consumed more than half the TTL.
-        if until.since(now) < plan.setting.ttl / 2 {
-            findings.mark_tested(Claim::Alive);
-        }
-        let others = || {
-            self.holds
-                .iter()
-                .filter(|hold| hold.token.client != token.client)
-        };
-        if others().any(|hold| !hold.is_over && !findings.model.is_reader(hold.token.client)) {
-            findings.mark_tested(Claim::InOrder);
-        }
         if is_fenced && self.holds.iter().any(|hold| hold.is_fenced) {
             findings.mark_tested(Claim::FencesGrow);
         }
+
         self.holds.push(Hold {
             token,
             until,
             is_claimed: true,
-            is_over: false,
+            owes_write: !findings.model.is_reader(token.client),
+            has_accessed: false,
             is_fenced,
         });
     }
 
-    fn end_hold(&mut self, token: TokenId, is_over: bool) {
+    fn end_hold(&mut self, token: TokenId, is_released: bool) {
         if let Some(hold) = self.hold(token) {
             hold.is_claimed = false;
-            hold.is_over |= is_over;
+            hold.owes_write &= !is_released;
         }
     }
 
@@ -176,25 +195,52 @@ impl Coverage {
         self.wants[usize::from(client)] = false;
         let own = self.holds.iter_mut();
         for hold in own.filter(|hold| hold.token.client == client) {
-            (hold.is_claimed, hold.is_over) = (false, true);
+            (hold.is_claimed, hold.owes_write) = (false, false);
         }
     }
 
-    /// Marks the claims tested by a stale holder's access or by a second attempt at the same job.
-    fn note_request(&mut self, findings: &mut Findings, token: TokenId, job: u8, answer: Answer) {
-        if findings.model.is_reader(token.client) {
+    /// Marks the order of writes as tested if one holder's access overtakes an older one's write.
+    fn note_access(&mut self, findings: &mut Findings, token: TokenId, is_write: bool) {
+        let Some(index) = self.holds.iter().position(|hold| hold.token == token) else {
             return;
-        }
-        let index = self.holds.iter().position(|hold| hold.token == token);
-        let is_late = index.is_some_and(|index| index + 1 < self.holds.len());
-        if is_late || answer == Answer::Stale && findings.model.period.is_none() {
+        };
+
+        let (older, newer) = (&self.holds[..index], &self.holds[index + 1..]);
+        let overtakes = |hold: &Hold| hold.owes_write && hold.token.client != token.client;
+        if older.iter().any(overtakes) || is_write && newer.iter().any(|hold| hold.has_accessed) {
             findings.mark_tested(Claim::InOrder);
         }
-        if !self.accesses.contains(&(job, token)) {
-            if self.accesses.iter().any(|(other, _)| *other == job) {
-                findings.mark_tested(Claim::Once);
-            }
-            self.accesses.push((job, token));
-        }
+
+        self.holds[index].has_accessed = true;
+        self.holds[index].owes_write &= !is_write;
     }
+
+    /// Marks [`Claim::Once`] as tested by a second attempt at the same job.
+    fn note_job(&mut self, findings: &mut Findings, token: TokenId, job: u8) {
+        if findings.model.is_reader(token.client) || self.accesses.contains(&(job, token)) {
+            return;
+        }
+
+        if self.accesses.iter().any(|(other, _)| *other == job) {
+            findings.mark_tested(Claim::Once);
+        }
+        self.accesses.push((job, token));
+    }
+}
+
+/// Whether a fault stopped a client, or took a master from it, between its start and `finished`.
+fn was_hit(plan: &Plan, faults: &FaultLog, client: u8, finished: Time) -> bool {
+    let own = &plan.clients[usize::from(client)];
+    let used = match own.recipe {
+        LockStrategy::None => return false,
+        LockStrategy::ByHand { .. } if !plan.model.is_plain(client) => 1,
+        LockStrategy::ByHand { .. } | LockStrategy::Quorumlock => own.list.len(),
+    };
+
+    let hits = |fault: &InjectedFault| {
+        let mut masters = own.list.iter().take(used);
+        fault.stops(client) || masters.any(|master| fault.prevents_set(client, master))
+    };
+    let mut during = faults.obstructing_since(Time::ZERO.plus(own.starts));
+    during.any(|fault| fault.began <= finished && hits(fault))
 }

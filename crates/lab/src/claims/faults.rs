@@ -37,6 +37,11 @@ impl FaultLog {
         self.0.iter().filter(move |fault| fault.ended >= from)
     }
 
+    /// Whether a fault begins in this very instant.
+    pub(super) fn begins_at(&self, time: Time) -> bool {
+        self.0.iter().any(|fault| fault.began == time)
+    }
+
     /// The faults that obstructed a client at or after `from`.
     pub(super) fn obstructing_since(&self, from: Time) -> impl Iterator<Item = &InjectedFault> {
         self.0

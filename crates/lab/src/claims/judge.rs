@@ -31,7 +31,7 @@ pub(crate) struct Judge {
     first_fence: u64,
     /// For each client, the highest fencing token issued before its attempt began.
     fences_before: Vec<u64>,
-    /// Whether a lock was extended past its initial validity or after a master restarted.
+    /// Whether a watchdog extended a lock past its initial validity or after a master restarted.
     outlived: bool,
     faults: FaultLog,
     /// For each master, the key's owner and expiry, or `None` and the time it was removed.
@@ -60,7 +60,7 @@ struct Hold {
     since: Time,
     /// A bitmask of the masters that stored the key at `since`.
     stored_by: u8,
-    /// A master restarted meanwhile.
+    /// A master with its key restarted meanwhile.
     saw_restart: bool,
 }
 
@@ -80,6 +80,13 @@ impl Judge {
             tolerates_repeats: true,
             ..self
         }
+    }
+
+    /// Does not blame the clients for a key that outlasts its TTL because a clock was stepped back.
+    #[cfg(feature = "real")]
+    pub(crate) fn tolerating_clock_steps(mut self) -> Self {
+        self.orphans.tolerates_clock_steps = true;
+        self
     }
 
     #[cfg(test)]
@@ -115,6 +122,10 @@ impl Judge {
                     fence,
                 } => self.begin_hold(&mut findings, plan, (at, event.at), (token, until, fence)),
                 EventKind::Extended(token, until) => {
+                    // A stopped clock moves the end of a validity too, in the fault's own instant.
+                    if !self.faults.begins_at(event.at) {
+                        self.note_survival(plan, token, event.at);
+                    }
                     self.extend_hold(&mut findings, plan, (at, event.at), (token, until));
                 }
                 EventKind::Lost(token, _) => {
@@ -137,9 +148,8 @@ impl Judge {
                         self.do_job(&mut findings, at, job);
                     }
                 }
-                EventKind::Finished(client) | EventKind::GivesUp(client) => {
-                    self.progress.note_end(client)
-                }
+                EventKind::Finished(client) => self.progress.note_end(client),
+                EventKind::GivesUp(client) => self.progress.note_giving_up(client),
                 EventKind::FaultBegins(fault) => {
                     let kind = plan.faults[usize::from(fault)].kind;
                     self.note_fault_start(plan, kind, event.at);
@@ -175,7 +185,7 @@ impl Judge {
         }
         self.orphans
             .judge(plan, history, &self.faults, limit.is_some(), findings);
-        self.coverage.find(plan, history, findings);
+        self.coverage.find(plan, history, &self.faults, findings);
         if let Some(period) = plan.model.period {
             periods::judge(period, history, findings);
         }
@@ -188,6 +198,9 @@ impl Judge {
         }
         if let Some(limit) = limit {
             limits::withdraw(plan, history, limit, findings);
+        }
+        if self.progress.has_given_up() {
+            findings.withdraw(&[Claim::Progress], Reason::GaveUp);
         }
     }
 
@@ -247,9 +260,9 @@ impl Judge {
         };
         self.progress.note_fault(kind, now.plus(excuse));
         match kind {
-            FaultKind::Restart(..) => {
+            FaultKind::Restart(master, _) => {
                 for hold in &mut self.holds {
-                    hold.saw_restart |= hold.is_claimed;
+                    hold.saw_restart |= hold.is_claimed && hold.stored_by >> master & 1 == 1;
                 }
             }
             FaultKind::Crash(client) => {
@@ -355,6 +368,18 @@ impl Judge {
         }
     }
 
+    /// Notes whether the lock that is extended at `now` would be gone or weakened without its watchdog.
+    fn note_survival(&mut self, plan: &Plan, token: TokenId, now: Time) {
+        let hold = self.holds.iter().rfind(|hold| hold.token == token);
+        let Some(hold) = hold.filter(|hold| !hold.is_released && now < hold.until) else {
+            return;
+        };
+
+        let is_old = now >= hold.began.plus(hold.initial_validity);
+        let has_watchdog = plan.clients[usize::from(token.client)].watchdog;
+        self.outlived |= has_watchdog && (is_old || hold.saw_restart);
+    }
+
     fn extend_hold(
         &mut self,
         findings: &mut Findings,
@@ -367,8 +392,6 @@ impl Judge {
             let span = (self.holds[index].began, until);
             let stored_by = self.stored_by(plan, token, span, now);
             let hold = &mut self.holds[index];
-            let is_old = now >= hold.began.plus(hold.initial_validity);
-            self.outlived |= now < hold.until && (is_old || hold.saw_restart);
             (hold.until, hold.since, hold.stored_by) = (until, now, stored_by);
             hold.is_claimed = true;
             self.check_overlap(findings, at, now, token);

@@ -17,6 +17,9 @@ pub(crate) enum Reason {
     TimeLimit,
     EventLimit,
     MissingFault,
+    GaveUp,
+    KeysPending,
+    ClockStep,
     #[cfg(feature = "real")]
     HostStall,
 }
@@ -27,6 +30,9 @@ impl Reason {
             Self::TimeLimit => "the run reached its time limit",
             Self::EventLimit => "the run reached the simulator's event limit",
             Self::MissingFault => "a planned fault was never triggered",
+            Self::GaveUp => "a client gave up, since it tries only once",
+            Self::KeysPending => "the run ended before a key was due to be deleted",
+            Self::ClockStep => "a planned step of a clock kept a key beyond its TTL",
             #[cfg(feature = "real")]
             Self::HostStall => "the host stalled",
         }

@@ -12,6 +12,8 @@ mod periods;
 mod progress;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod upheld_tests;
 
 pub(crate) use judge::Judge;
 pub(crate) use limits::{Reason, played_out};
@@ -24,7 +26,7 @@ use std::fmt;
 pub enum Claim {
     /// No two clients believe at the same time that they hold the lock.
     OneHolder,
-    /// An acquired lock has not already expired.
+    /// No client is handed a lock whose validity has ended.
     Alive,
     /// No write is accepted after a newer holder has accessed the resource.
     InOrder,
@@ -34,14 +36,15 @@ pub enum Claim {
     FencesGrow,
     /// No client extends or deletes a key that it does not own.
     OwnKeysOnly,
-    /// Keys of ended attempts and holds are deleted promptly, and no key lives forever.
+    /// Keys without a holder are deleted as soon as faults allow. If a crash or a broken connection
+    /// loses the delete, they expire within a TTL.
     NothingLeft,
     /// The watchdog keeps a lock unless a fault prevents it. Blocked application threads or a
     /// faulty minority of masters must not cause a loss.
     Kept,
-    /// A new deployment with all masters up is usable immediately.
+    /// Without faults, new masters grant a lock within half the maximum TTL of the first attempt.
     AtOnce,
-    /// Every client eventually acquires the lock and finishes. While no fault is active, some
+    /// Every client that does not crash acquires the lock and finishes. While no fault is active, some
     /// client makes progress within the time needed for key expiry and restart quarantine.
     Progress,
 }
@@ -91,15 +94,25 @@ impl Claim {
     pub fn sentence(self) -> &'static str {
         match self {
             Self::OneHolder => "at most one client at a time believes that it holds the lock",
-            Self::Alive => "an acquired lock has not already expired",
+            Self::Alive => "no client is handed a lock whose validity has ended",
             Self::InOrder => "no write is accepted after a newer holder has accessed the resource",
             Self::Once => "no job is done twice",
-            Self::FencesGrow => "fencing tokens are unique and increasing",
+            Self::FencesGrow => {
+                "each fencing token is unique, and exceeds those issued before its attempt began"
+            }
             Self::OwnKeysOnly => "no client extends or deletes a key that it does not own",
-            Self::NothingLeft => "keys of ended attempts and holds are deleted promptly",
-            Self::Kept => "the watchdog keeps a lock unless a fault prevents it",
-            Self::AtOnce => "a new deployment with all masters up is usable immediately",
-            Self::Progress => "every client eventually acquires the lock and finishes",
+            Self::NothingLeft => {
+                "keys without a holder are deleted as soon as faults allow, or expire within a TTL if a crash or disconnect loses the delete"
+            }
+            Self::Kept => {
+                "a watchdog keeps its lock unless it is paused, or no quorum with its key answers promptly"
+            }
+            Self::AtOnce => {
+                "new masters grant a lock within half the maximum TTL of the first attempt"
+            }
+            Self::Progress => {
+                "every client that does not crash gets the lock and finishes, with no long stall outside faults"
+            }
         }
     }
 }
@@ -115,7 +128,7 @@ impl fmt::Display for Claim {
 pub enum Verdict {
     /// It was tested and held.
     Upheld,
-    /// Nothing in the history tested it, or the history ends too early to tell.
+    /// Nothing in the history tested it, or the history does not show the outcome.
     Unknown,
     /// It was violated.
     Broken,
@@ -213,6 +226,9 @@ impl Findings {
                 "there are never more holders than permits"
             }
             Claim::OneHolder if self.model.readers != 0 => "a writer is the only holder",
+            Claim::Progress if self.model.period.is_some_and(|period| !period.at_most_once) => {
+                "every client that does not crash finishes, with no long stall outside faults, and skips no job that has not run"
+            }
             _ => claim.sentence(),
         }
     }

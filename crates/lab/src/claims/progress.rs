@@ -1,15 +1,17 @@
-//! Liveness checks: every client finishes, and a new deployment is usable immediately.
+//! Liveness checks: every client finishes, and a new deployment needs no quarantine.
 
 use super::{Claim, Findings};
 use crate::history::{EventKind, History};
-use crate::plan::{FaultKind, Plan};
+use crate::plan::{FaultKind, LockStrategy, Plan};
 use crate::time::Time;
+use quorumlock::quorum::RestartPolicy;
 use std::time::Duration;
 
 /// Tracks finished clients and the time of the last progress.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     ended: Vec<bool>,
+    has_given_up: bool,
     /// The last progress or the end of the last fault, whichever is later.
     since: Time,
     /// The longest time allowed without progress.
@@ -21,6 +23,7 @@ impl Progress {
     pub(super) fn begin(&mut self, plan: &Plan) {
         self.ended.clear();
         self.ended.resize(plan.clients.len(), false);
+        self.has_given_up = false;
         let clients = || plan.clients.iter();
         let begin = clients().map(|client| client.connects.max(client.starts));
         self.since = Time::ZERO.plus(begin.max().unwrap_or_default());
@@ -47,9 +50,19 @@ impl Progress {
         self.since = self.since.max(excused);
     }
 
-    /// Records that a client finished, gave up or crashed.
+    /// Records that a client finished or crashed.
     pub(super) fn note_end(&mut self, client: u8) {
         self.ended[usize::from(client)] = true;
+    }
+
+    /// Records that a client stopped trying. That is no stall, but nothing shows that it could finish.
+    pub(super) fn note_giving_up(&mut self, client: u8) {
+        self.note_end(client);
+        self.has_given_up = true;
+    }
+
+    pub(super) fn has_given_up(&self) -> bool {
+        self.has_given_up
     }
 
     /// Requires that every client has ended, unless a limit cut the run short before progress was
@@ -87,10 +100,18 @@ pub(super) fn judge_first_use(
     if first_fault.is_some_and(|(_, began)| began < deadline) {
         return;
     }
-    findings.mark_tested(Claim::AtOnce);
+
     match held {
         Some((at, held)) if held > deadline => findings.mark_broken(Claim::AtOnce, at, None),
-        Some(_) => {}
+        // Only a client that looks for restarts can mistake a new master for one.
+        Some((at, _)) => {
+            if let EventKind::Holds { token, .. } = history.events[at].what
+                && plan.clients[usize::from(token.client)].recipe == LockStrategy::Quorumlock
+                && plan.setting.restarts != RestartPolicy::Off
+            {
+                findings.mark_tested(Claim::AtOnce);
+            }
+        }
         None if is_cut_short && history.ended <= deadline => {}
         None => findings.mark_broken(Claim::AtOnce, history.events.len().saturating_sub(1), None),
     }

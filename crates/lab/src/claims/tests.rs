@@ -44,6 +44,11 @@ fn judge(
     faults: &[(u64, FaultKind)],
     history_events: &[(u64, EventKind)],
 ) -> Verdict {
+    let findings = Judge::default().judge(&plan(faults), &history(faults, history_events));
+    findings.verdict(claim)
+}
+
+fn history(faults: &[(u64, FaultKind)], history_events: &[(u64, EventKind)]) -> History {
     let injected = (0..).zip(faults);
     let injected = injected.map(|(index, (at, _))| (*at, EventKind::FaultBegins(index)));
     let mut events: Vec<(u64, EventKind)> =
@@ -53,13 +58,10 @@ fn judge(
         at: Time::from_millis(at),
         what,
     };
-    let history = History {
+    History {
         events: events.into_iter().map(event).collect(),
         ended: Time::from_millis(5_000),
-    };
-    Judge::default()
-        .judge(&plan(faults), &history)
-        .verdict(claim)
+    }
 }
 
 fn cut(client: u8, master: u8, span: u64) -> FaultKind {
@@ -98,17 +100,52 @@ fn sent(kind: RequestKind) -> EventKind {
 }
 
 #[test]
-fn a_history_says_nothing_of_keys_whose_time_comes_after_it() {
-    let check = |at: u64, expected| {
-        let left = [
+fn only_on_real_servers_may_a_key_still_be_deleted_after_the_run() {
+    // The first attempt is rolled back, which alone would uphold the claim.
+    let earlier = TokenId { attempt: 0, ..A };
+    let granted = EventKind::Key {
+        master: 0,
+        holder: Some(earlier),
+        until: Time::from_millis(1_000),
+    };
+
+    for (at, is_real, expected) in [
+        (1_000, true, Verdict::Broken),
+        (4_990, true, Verdict::Unknown),
+        (4_990, false, Verdict::Broken),
+    ] {
+        let events = [
+            (1, granted),
+            (2, EventKind::Refused(earlier, AcquireOutcome::Refused)),
+            (3, key_removed(0)),
             (at, sent(RequestKind::Set)),
             (at + 1, EventKind::Refused(A, AcquireOutcome::Refused)),
             (at + 2, key(0, at + 1_002)),
         ];
-        assert_eq!(judge(Claim::NothingLeft, &[], &left), expected, "{at}");
-    };
-    check(1_000, Verdict::Broken);
-    check(4_990, Verdict::Unknown);
+        let mut plan = plan(&[]);
+        plan.model.is_real = is_real;
+
+        let findings = Judge::default().judge(&plan, &history(&[], &events));
+        assert_eq!(findings.verdict(Claim::NothingLeft), expected, "{at}");
+    }
+}
+
+#[cfg(feature = "real")]
+#[test]
+fn a_soak_test_is_not_failed_by_its_own_clock_step() {
+    let faults = [
+        (10, FaultKind::SetClock(0, -900)),
+        (20, FaultKind::Crash(0)),
+    ];
+    let history = history(&faults, &[(5, key(0, 1_005)), (10, key(0, 1_905))]);
+    let verdict =
+        |mut judge: Judge| (judge.judge(&plan(&faults), &history)).verdict(Claim::NothingLeft);
+
+    assert_eq!(verdict(Judge::after(0)), Verdict::Broken);
+    assert_eq!(
+        verdict(Judge::after(0).tolerating_clock_steps()),
+        Verdict::Unknown
+    );
 }
 
 #[test]
@@ -240,8 +277,8 @@ fn a_full_master_is_not_blamed_for_the_key_that_it_could_not_take() {
 
 #[test]
 fn each_client_finishes_for_itself() {
-    let ends =
-        |events: &[(u64, EventKind)]| judge(Claim::Progress, &[(50, FaultKind::Crash(0))], events);
+    let faults = [(5, FaultKind::Pause(1, ms(5))), (50, FaultKind::Crash(0))];
+    let ends = |events: &[(u64, EventKind)]| judge(Claim::Progress, &faults, events);
     let (a, b) = ((10, EventKind::Finished(0)), (20, EventKind::Finished(1)));
     assert_eq!(ends(&[a]), Verdict::Broken);
     assert_eq!(ends(&[b]), Verdict::Upheld);

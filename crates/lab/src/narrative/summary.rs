@@ -44,7 +44,10 @@ const HEADLINES: [(Claim, &str); Claim::ALL.len()] = [
     (Claim::FencesGrow, "Fencing tokens did not increase"),
     (Claim::NothingLeft, "A key was left behind"),
     (Claim::Kept, "A lock was lost without a sufficient fault"),
-    (Claim::AtOnce, "A new deployment was not usable immediately"),
+    (
+        Claim::AtOnce,
+        "New masters were slow to grant the first lock",
+    ),
     (
         Claim::Progress,
         "A client made progress too late or not at all",

@@ -65,15 +65,17 @@ pub(super) fn explain(claim: &Claim) -> &'static str {
         Claim::OwnKeysOnly => {
             "A client whose key has expired must leave the next holder's key alone."
         }
-        Claim::NothingLeft => "A key without a holder blocks its master until it expires.",
+        Claim::NothingLeft => {
+            "Such a key blocks its master until it expires. An ordinary release does not test this."
+        }
         Claim::Kept => {
-            "Blocked application threads or a faulty minority of masters must not cost the holder its lock."
+            "Blocked application threads or a faulty minority of masters must not cost the holder its lock. A pause of a quarter of the TTL may, and so may a round that takes a fifth."
         }
         Claim::AtOnce => {
             "The restart quarantine must not delay masters that have never held a key."
         }
         Claim::Progress => {
-            "Liveness. Outside temporary faults, some client must advance within one job, two TTLs and one quarantine."
+            "Liveness. Outside temporary faults, some client must advance within one job, two TTLs and one quarantine. A client that gives up leaves this open."
         }
     }
 }

@@ -52,7 +52,7 @@ impl Testbed {
     }
 
     fn judge(&self) -> Judge {
-        Judge::after(self.coordinator.fence_before())
+        Judge::after(self.coordinator.fence_before()).tolerating_clock_steps()
     }
 
     /// The history of the current part, with its verdicts.

@@ -127,7 +127,7 @@ impl ScenarioFile {
     }
 
     /// Applies one change, and lengthens the time limit with the pauses and the clients' work.
-    pub(super) fn change(&mut self, change: &Override) -> Result<(), FileError> {
+    pub(crate) fn change(&mut self, change: &Override) -> Result<(), FileError> {
         let before = self.busy_time();
         self.set(change).map_err(|message| change.error(&message))?;
         self.extend_time_limit(self.busy_time().saturating_sub(before));
@@ -141,7 +141,7 @@ impl ScenarioFile {
         pauses.map(|fault| fault.span).chain(work).sum()
     }
 
-    pub(super) fn validate_changes(&self) -> Result<(), FileError> {
+    pub(crate) fn validate_changes(&self) -> Result<(), FileError> {
         self.validate()
             .map_err(|(key, message)| FileError(format!("{key}: {message}")))
     }
