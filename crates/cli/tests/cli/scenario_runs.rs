@@ -59,7 +59,7 @@ fn unconfirmed_writes_and_a_returning_replica_are_narrated() {
         ),
         (
             "replica-returns",
-            "At 1,500 ms the third node returns to M1",
+            "1,500 ms    The third node returns to M1",
         ),
     ] {
         let out = run(scenario);
@@ -69,7 +69,7 @@ fn unconfirmed_writes_and_a_returning_replica_are_narrated() {
 
 #[test]
 fn each_acquisition_is_narrated_once() {
-    let out = run("list-swapped --set fencing=on --full --json").replace("eventually acquires", "");
+    let out = run("list-swapped --set fencing=on --full --json");
     let count = |words| out.matches(words).count();
     assert_eq!(
         (count(" acquires the lock"), count(r#""event":"holds""#)),

@@ -6,7 +6,7 @@ use super::sentence::{moment, number};
 use super::{Exchange, Narrative, Step, Who, narrate};
 use crate::ablation;
 use crate::claims::Judge;
-use crate::history::{Effect, Event, EventKind, History, RequestKind, TokenId};
+use crate::history::{Effect, Event, EventKind, History, Message, RequestKind, TokenId};
 use crate::plan::{FaultKind, Flaw, LockStrategy, Plan};
 use crate::scenario::{self, Outcome, Override};
 use crate::search::{Plans, World, draw_with};
@@ -135,7 +135,18 @@ const RULES: &[Rule] = &[
         let before = clause.history.events[clause.step.events[0] - 1];
         matches!(before.what, EventKind::FaultBegins(_))
     }),
-    ("too many masters no longer have", key_was_missed),
+    ("too few masters have its key", key_was_missed),
+    ("no longer ha", |clause| {
+        clause.subjects_satisfy(RequestKind::Release, |delete| clause.had_key(delete))
+    }),
+    ("never had it", |clause| {
+        clause.subjects_satisfy(RequestKind::Release, |delete| !clause.had_key(delete))
+    }),
+    ("The rollback of", |clause| {
+        clause.subjects_satisfy(RequestKind::Undo, |undo| {
+            matches!(undo.done, Some((_, Effect::NoScript))) && clause.had_key(undo)
+        })
+    }),
     ("delete the key", deletes_took_effect),
     ("deletes the key", deletes_took_effect),
     ("retries deleting", |clause| {
@@ -340,6 +351,23 @@ fn repeats_are_counted(clause: &Clause<'_>) -> bool {
         .contains(&format!(" {count} more times until {last}"))
 }
 
+fn had_key(history: &History, request: &Exchange) -> bool {
+    let Message { token, master, .. } = request.message;
+    let before = |event: &&Event| request.done.is_some_and(|(done, _)| event.at <= done);
+
+    let mut earlier = history.events.iter().take_while(before);
+    earlier.any(|event| match event.what {
+        EventKind::Done(set, Effect::Yes) => {
+            (set.token, set.master) == (token, master)
+                && matches!(set.kind, RequestKind::Set | RequestKind::Heal)
+        }
+        EventKind::Key {
+            master: on, holder, ..
+        } => (holder, on) == (Some(token), master),
+        _ => false,
+    })
+}
+
 fn succeeded(request: &Exchange) -> bool {
     matches!(request.done, Some((_, Effect::Yes | Effect::ToAnother(_))))
 }
@@ -469,6 +497,11 @@ impl Clause<'_> {
             })
     }
 
+    /// Whether the master had stored the key of this request's attempt before the request arrived.
+    fn had_key(&self, request: &Exchange) -> bool {
+        had_key(self.history, request)
+    }
+
     fn extended(&self) -> impl Iterator<Item = &Exchange> {
         self.requests(RequestKind::Extend)
             .filter(|one| succeeded(one))
@@ -545,6 +578,23 @@ impl Audit {
         for exchange in &narrative.exchanges {
             if !has_plausible_delay(plan, narrative, exchange) {
                 self.report("delay", format!("{name}: {}", exchange.sentence()));
+            }
+
+            let is_missing = matches!(exchange.done, Some((_, Effect::Missing)));
+            if is_missing
+                && exchange.sentence().to_string().contains("no longer has")
+                && !had_key(history, exchange)
+            {
+                self.report("message", format!("{name}: {}", exchange.sentence()));
+            }
+        }
+
+        for (index, event) in history.events.iter().enumerate() {
+            let is_told = |step: &Step| step.events.contains(&index) && step.at == event.at;
+            if matches!(event.what, EventKind::FaultBegins(_))
+                && !narrative.steps.iter().any(is_told)
+            {
+                self.report("fault", format!("{name}: no step for {event:?}"));
             }
         }
     }

@@ -10,7 +10,7 @@ use crate::history::{Effect, EventKind, History, Message, RequestKind, TokenId};
 use crate::plan::{FaultKind, Flaw, LockModel, Plan};
 use crate::simulator::Annotations;
 use crate::time::Time;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A request to a master and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub struct Exchange {
     pub(crate) heard: Option<Time>,
     /// The key's owner when the request arrived.
     pub(crate) holder: Option<TokenId>,
+    /// Whether the master had stored this attempt's key at any time before that.
+    pub(super) had_key: bool,
     /// The key's new expiry, if this request set or extended it.
     pub(crate) until: Option<Time>,
     /// The master's fencing counter before and after the request, if the run shows counters.
@@ -49,6 +51,8 @@ pub(super) struct Exchanges {
     unanswered: BTreeMap<(TokenId, u8, u8), Vec<usize>>,
     /// Each master's key and expiry after the events so far.
     keys: Vec<Option<(TokenId, Time)>>,
+    /// Each attempt with each master that has stored its key so far.
+    stored: BTreeSet<(TokenId, u8)>,
     /// Each master's fencing counter after the events so far. Empty if the run shows none.
     counters: Vec<u64>,
     /// The (client, master) pairs that currently have stranded requests.
@@ -98,6 +102,15 @@ impl Exchanges {
                 self.all[index].done = Some((at, effect));
                 self.all[index].holder = key.map(|(holder, _)| holder);
 
+                // The history has no events for the keys of permits and readers.
+                let place = (message.token, message.master);
+                self.all[index].had_key = self.stored.contains(&place);
+                if matches!(message.kind, RequestKind::Set | RequestKind::Heal)
+                    && self.all[index].succeeded()
+                {
+                    self.stored.insert(place);
+                }
+
                 let after = self.counters.get(usize::from(message.master)).copied();
                 let before = annotations.counter_change(event).map(|change| change.from);
                 self.all[index].counter = after.map(|after| (before.unwrap_or(after), after));
@@ -121,6 +134,8 @@ impl Exchanges {
                 if let Some(key) = self.keys.get_mut(usize::from(master)) {
                     *key = holder.map(|holder| (holder, until));
                 }
+                self.stored.extend(holder.map(|holder| (holder, master)));
+
                 // A key change directly follows the request that caused it.
                 let cause = self.by_event.last().copied().flatten()?;
                 let exchange = &mut self.all[cause];
@@ -162,6 +177,7 @@ impl Exchanges {
             done: None,
             heard: None,
             holder: None,
+            had_key: false,
             until: None,
             counter: None,
             heard_in: None,
@@ -304,9 +320,16 @@ impl Exchange {
                 format!("deletes {}'s key instead", client(other.client))
             }
             (_, Effect::Foreign) => format!("leaves the key alone: it belongs to {whose}"),
-            (_, Effect::Missing) => "no longer has the key".to_owned(),
+            (_, Effect::Missing) => self.lacks_key().to_owned(),
             (_, Effect::NoScript) => "fails: unknown script (NOSCRIPT)".to_owned(),
             (_, Effect::Full) => "fails: out of memory (OOM)".to_owned(),
+        }
+    }
+
+    fn lacks_key(&self) -> &'static str {
+        match self.had_key {
+            true => "no longer has the key",
+            false => "never had the key",
         }
     }
 
@@ -324,7 +347,7 @@ impl Exchange {
                 format!("raises it from {from} to {to}")
             }
             (RequestKind::Raise, Effect::Foreign) if !has_key => {
-                format!("no longer has the key, and leaves the counter at {to}")
+                format!("{}, and leaves the counter at {to}", self.lacks_key())
             }
             (RequestKind::Raise, Effect::Foreign) => format!("refuses: it is already {to}"),
             (RequestKind::Raise | RequestKind::Spread, Effect::Yes) => format!("leaves it at {to}"),

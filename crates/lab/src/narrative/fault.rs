@@ -20,6 +20,7 @@ fn without_targets(kind: FaultKind) -> FaultKind {
         FaultKind::Crash(_) => FaultKind::Crash(0),
         FaultKind::Restart(_, span) => FaultKind::Restart(0, span),
         FaultKind::Failover(_, lag) => FaultKind::Failover(0, lag),
+        FaultKind::ReplicaReturns(_) => FaultKind::ReplicaReturns(0),
         FaultKind::SetClock(_, by) => FaultKind::SetClock(0, by),
         FaultKind::Full(_, span) => FaultKind::Full(0, span),
         FaultKind::Cut { way, span, .. } => FaultKind::Cut {
@@ -47,6 +48,7 @@ pub fn targets_of(kind: FaultKind) -> (Vec<u8>, Vec<u8>) {
         | FaultKind::DelayWrites(client, _) => (vec![client], Vec::new()),
         FaultKind::Restart(master, _)
         | FaultKind::Failover(master, _)
+        | FaultKind::ReplicaReturns(master)
         | FaultKind::SetClock(master, _)
         | FaultKind::Full(master, _) => (Vec::new(), vec![master]),
         FaultKind::Cut { client, master, .. }
@@ -175,6 +177,9 @@ fn describe(kinds: &[FaultKind], masters: usize) -> String {
             let back = if again { ", and back" } else { "" };
             format!("{all} fail{s} over to a replica that lags by {lag}{back}")
         }
+        FaultKind::ReplicaReturns(_) => {
+            format!("The third node returns to {all}, and confirms its writes")
+        }
         FaultKind::SetClock(_, by_ms) => {
             let clock = who.form("clock", "clocks");
             format!("The {clock} of {all} {is} stepped {}", step(by_ms))
@@ -297,7 +302,9 @@ pub(super) fn recovery(plan: &Plan, kinds: &[FaultKind]) -> String {
             who.masters()
         ),
         FaultKind::Part { .. } => "The partition ends".to_owned(),
-        FaultKind::Failover(..) | FaultKind::SetClock(..) => format!("{all} {has} recovered"),
+        FaultKind::Failover(..) | FaultKind::ReplicaReturns(_) | FaultKind::SetClock(..) => {
+            format!("{all} {has} recovered")
+        }
     }
 }
 
@@ -322,6 +329,7 @@ pub fn label(kinds: &[FaultKind], seen_by: Who) -> String {
             "failover and back".to_owned()
         }
         Some(FaultKind::Failover(..)) => "failover to a lagging replica".to_owned(),
+        Some(FaultKind::ReplicaReturns(_)) => "replica returns".to_owned(),
         Some(FaultKind::SetClock(_, by_ms)) => format!("clock stepped {}", step(*by_ms)),
         Some(FaultKind::Full(..)) => "out of memory".to_owned(),
         Some(FaultKind::Cut { way, .. }) => match (way, matches!(seen_by, Who::Client(_))) {

@@ -4,7 +4,7 @@ use super::exchange::Exchange;
 use super::fault;
 use super::grouping::Bundle;
 use super::narrator::Narrator;
-use super::sentence::{client, master, moment, span};
+use super::sentence::{client, master, span};
 use crate::history::{Effect, RequestKind};
 use crate::plan::{FaultKind, Group};
 use crate::time::Time;
@@ -14,14 +14,8 @@ impl Narrator<'_> {
     pub(super) fn group(&self) -> Option<String> {
         let group = self.plan.model.group?;
         let [primary, replica] = group.nodes.map(master);
-        let returns = group.replica_returns.map(|at| Time::ZERO.plus(at));
-        let returns = returns
-            .filter(|at| *at <= self.history.ended)
-            .map_or(String::new(), |at| {
-                format!(". At {} the third node returns to {primary}", moment(at))
-            });
         Some(format!(
-            "{primary} and {replica} are the primary and a replica of one group, whose writes count only once a third node confirms them (WAIT){returns}"
+            "{primary} and {replica} are the primary and a replica of one group, whose writes count only once a third node confirms them (WAIT)"
         ))
     }
 
@@ -87,12 +81,13 @@ impl Narrator<'_> {
     /// The node that the third follows, not counting a failover at `at` itself.
     fn followed(&self, group: Group, at: Time) -> u8 {
         let earlier = self.fault_intervals.iter().filter(|fault| fault.from < at);
-        let promoted = earlier
+        let latest = earlier
             .rev()
             .find_map(|fault| match self.fault_kind(fault.fault)? {
                 FaultKind::Failover(node, _) if group.nodes.contains(&node) => Some(node),
+                FaultKind::ReplicaReturns(node) => Some(node),
                 _ => None,
             });
-        group.followed(promoted, at)
+        latest.unwrap_or(group.nodes[0])
     }
 }

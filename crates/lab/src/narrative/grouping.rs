@@ -3,8 +3,8 @@
 //! Every event belongs to exactly one such group, a *bundle*. A request that arrives long after its
 //! bundle ended starts a new one, so that the trace stays chronological.
 
-use super::exchange::Exchanges;
-use crate::history::{Event, EventKind, History, Message, RequestKind, TokenId};
+use super::exchange::{Exchange, Exchanges};
+use crate::history::{Effect, Event, EventKind, History, Message, RequestKind, TokenId};
 use crate::plan::{FaultKind, Plan};
 use crate::time::Time;
 use std::collections::BTreeMap;
@@ -37,6 +37,10 @@ pub(super) enum Topic {
     Admission(u8),
     /// Lost fencing counters are restored, or the masters are asked about permits or a period.
     Restoring(u8),
+    /// A rollback that a master could not execute, so that the key stays.
+    FailedRollback(TokenId),
+    /// A fault that lasts throughout the run. Indexes the plan's standing faults.
+    Standing(usize),
     /// A fault, or several simultaneous faults of the same kind.
     Fault,
     /// The end of a fault.
@@ -159,9 +163,14 @@ impl Bundler<'_> {
 
     /// Assigns a request, its execution or its reply to a bundle, and returns the index of that.
     fn place_message(&mut self, exchange: usize, event: &Event) -> usize {
-        let message = self.exchanges.all[exchange].message;
+        let Exchange {
+            message, holder, ..
+        } = self.exchanges.all[exchange];
         let assigned = match (self.assigned[exchange], event.what) {
             (Some(assigned), EventKind::Heard(..)) => assigned,
+            (_, EventKind::Done(_, Effect::NoScript)) if holder == Some(message.token) => {
+                self.recent(Topic::FailedRollback(message.token), event.at)
+            }
             (assigned, _) => {
                 let assigned = assigned.unwrap_or_else(|| self.bundle_for(message, event.at));
                 let ended = self.bundles[assigned].ended;

@@ -4,10 +4,11 @@ use super::exchange::Exchange;
 use super::fault;
 use super::grouping::{Bundle, Topic, late_threshold};
 use super::sentence::{Sentence, Who, capitalize, client, list, masters_among, moment};
+use super::settings::standing_faults;
 use super::spans::{FaultInterval, HoldInterval, KeyInterval, Milestones, lasting};
 use super::work::NewestFence;
 use crate::claims::{Break, Claim};
-use crate::history::{Event, EventKind, History, RequestKind, TokenId};
+use crate::history::{Effect, Event, EventKind, History, RequestKind, TokenId};
 use crate::plan::{FaultKind, LockStrategy, Persistence, Plan};
 use crate::simulator::Annotations;
 use crate::time::Time;
@@ -53,6 +54,8 @@ impl Narrator<'_> {
                 };
                 format!("{} {does}", client(of))
             }
+            Topic::FailedRollback(token) => self.failed_rollback(bundle, token),
+            Topic::Standing(index) => standing_faults(self.plan).swap_remove(index).1,
             Topic::Fault => {
                 let kinds = self.fault_kinds(bundle);
                 let keys = self.replicated_key(&kinds, bundle.at);
@@ -186,7 +189,7 @@ impl Narrator<'_> {
             }
             Some(Loss::Expired) | None => "it expired",
             Some(Loss::HeldTooLong) => "the maximum hold time was reached",
-            Some(Loss::NotOurs { .. }) => "too many masters no longer have its key",
+            Some(Loss::NotOurs { .. }) => "too few masters have its key",
             Some(Loss::WatchdogDied) => "the watchdog stopped",
             Some(Loss::Forked) => "the process forked",
             Some(_) => "ownership cannot be confirmed",
@@ -356,11 +359,18 @@ impl Narrator<'_> {
     /// The index of the event to mark as the violation.
     ///
     /// A key is orphaned only once it is set and its attempt or hold has ended, so the later of
-    /// those two events is marked.
+    /// those two events is marked, or else the rollback that failed to delete it.
     pub(super) fn breaks_at(&self, claim: Claim, broken: Break) -> usize {
-        let holder = match self.history.events[broken.at].what {
-            EventKind::Key { holder, .. } if claim == Claim::NothingLeft => holder,
-            _ => None,
+        let (master, holder) = match self.history.events[broken.at].what {
+            EventKind::Key { master, holder, .. } if claim == Claim::NothingLeft => {
+                (master, holder)
+            }
+            _ => return broken.at,
+        };
+
+        let is_failed_rollback = |event: &Event| {
+            matches!(event.what, EventKind::Done(undo, Effect::NoScript)
+                if (undo.master, Some(undo.token)) == (master, holder))
         };
         let is_over = |event: &Event| match event.what {
             EventKind::Refused(token, _)
@@ -371,7 +381,9 @@ impl Narrator<'_> {
             }),
             _ => false,
         };
-        let over = self.history.events.iter().position(is_over);
+
+        let events = || self.history.events.iter();
+        let over = (events().position(is_failed_rollback)).or_else(|| events().position(is_over));
         over.map_or(broken.at, |over| over.max(broken.at))
     }
 }

@@ -34,6 +34,7 @@ enum Deletion {
     RemovedReader,
     DeletedAnothers(u8),
     Missing,
+    NeverSet,
     /// The key stays, because it has another owner.
     Kept(Option<u8>),
     Silent,
@@ -96,6 +97,16 @@ impl Narrator<'_> {
             Some(AcquireOutcome::Granted { .. }) | None => format!("{a} is granted the lock"),
             Some(_) => format!("{a} finds that its attempt failed"),
         }
+    }
+
+    pub(super) fn failed_rollback(&self, bundle: &Bundle, token: TokenId) -> String {
+        let failed = self.exchanges(bundle, RequestKind::Undo);
+        let masters = self.masters(failed.map(|undo| undo.message.master).collect());
+        let a = client(token.client);
+
+        format!(
+            "The rollback of {a} fails on {masters}: its script is not cached (NOSCRIPT), so the key stays"
+        )
     }
 
     /// Whether an attempt ended without a lock.
@@ -204,7 +215,8 @@ impl Narrator<'_> {
             Some((_, Effect::Yes)) if exchange.removes_reader => Deletion::RemovedReader,
             Some((_, Effect::Yes)) => Deletion::Deleted,
             Some((_, Effect::ToAnother(other))) => Deletion::DeletedAnothers(other.client),
-            Some((_, Effect::Missing)) => Deletion::Missing,
+            Some((_, Effect::Missing)) if exchange.had_key => Deletion::Missing,
+            Some((_, Effect::Missing)) => Deletion::NeverSet,
             Some(_) => Deletion::Kept(exchange.holder.map(|holder| holder.client)),
             None => Deletion::Silent,
         };
@@ -242,6 +254,7 @@ impl Narrator<'_> {
             }
             Deletion::Missing if is_all => "no master has the key".to_owned(),
             Deletion::Missing => format!("{who} no longer {has} it"),
+            Deletion::NeverSet => format!("{who} never had it"),
             Deletion::Kept(Some(other)) => format!("{who} keep{s} {}'s key", client(other)),
             Deletion::Kept(None) => format!("{who} keep{s} another client's key"),
             Deletion::Silent if is_all => "no master replies".to_owned(),

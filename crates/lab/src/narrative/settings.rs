@@ -328,6 +328,36 @@ pub(crate) fn drifting_clocks(plan: &Plan) -> impl Iterator<Item = (Who, i32)> {
     clients.chain(masters).filter(|(_, ppm)| *ppm != 0)
 }
 
+/// The faults that are settings, and so last throughout a run, each with its first participant.
+pub(super) fn standing_faults(plan: &Plan) -> Vec<(Who, String)> {
+    let setting = &plan.setting;
+    let drifting = drifting_clocks(plan).next().map(|(who, _)| who);
+    let mut faults = Vec::from_iter(drifting.zip(describe_drift(plan)));
+
+    let ahead = &setting.clocks_ahead[..setting.masters];
+    if let Some((first, _)) = (0..).zip(ahead).find(|(_, hours)| **hours != 0) {
+        let text = format!("The masters' clocks are {} hours ahead", list(ahead));
+        faults.push((Who::Master(first), text));
+    }
+
+    for (index, by) in (0..).zip(&setting.slow_by[..setting.masters]) {
+        let text = || format!("{} replies {} late", master(index), span(*by));
+        faults.extend((!by.is_zero()).then(|| (Who::Master(index), text())));
+    }
+
+    // Only a periodic job reads its client's wall clock.
+    let offsets = (0..).zip(plan.model.clocks_ahead).take(plan.clients.len());
+    for (index, by_ms) in offsets.filter(|(_, by_ms)| *by_ms != 0 && plan.model.period.is_some()) {
+        let by = span(Duration::from_millis(by_ms.unsigned_abs()));
+        let way = if by_ms < 0 { "behind" } else { "ahead" };
+        faults.push((
+            Who::Client(index),
+            format!("The clock of {} is {by} {way}", client(index)),
+        ));
+    }
+    faults
+}
+
 /// Describes the clocks that drift, or returns `None` if all are exact.
 pub(super) fn describe_drift(plan: &Plan) -> Option<String> {
     let (owners, rates): (Vec<Who>, Vec<i32>) = drifting_clocks(plan).unzip();

@@ -207,8 +207,12 @@ pub(super) fn fault_intervals(plan: &Plan, history: &History) -> Vec<FaultInterv
                 let kind = plan.faults.get(usize::from(fault)).map(|fault| fault.kind);
                 let is_instant = matches!(
                     kind,
-                    Some(FaultKind::Failover(..) | FaultKind::SetClock(..) | FaultKind::Break(..))
-                        | None
+                    Some(
+                        FaultKind::Failover(..)
+                            | FaultKind::ReplicaReturns(_)
+                            | FaultKind::SetClock(..)
+                            | FaultKind::Break(..)
+                    ) | None
                 );
                 fault_intervals.push(FaultInterval {
                     fault,

@@ -5,6 +5,7 @@ use super::grouping::{Bundle, Topic, bundle, late_threshold};
 use super::narrator::Narrator;
 use super::repeat::Reported;
 use super::sentence::{Sentence, Who};
+use super::settings::standing_faults;
 use crate::claims::{Break, Claim, Findings};
 use crate::time::Time;
 use std::collections::BTreeSet;
@@ -41,7 +42,10 @@ pub(super) fn steps(
     findings: &Findings,
     exchanges: &Exchanges,
 ) -> Vec<Step> {
-    let mut bundles = bundle(narrator.plan, narrator.history, exchanges);
+    let standing = 0..standing_faults(narrator.plan).len();
+    let mut bundles =
+        Vec::from_iter(standing.map(|index| Bundle::new(Topic::Standing(index), Time::ZERO)));
+    bundles.extend(bundle(narrator.plan, narrator.history, exchanges));
     bundles.extend(unseen_ends(narrator));
     bundles.extend(expiries(narrator));
     bundles.sort_by_key(|bundle| bundle.at);
@@ -178,6 +182,8 @@ fn is_aside(topic: Topic) -> bool {
         | Topic::Late(_)
         | Topic::Check(_)
         | Topic::Charge(_)
+        | Topic::FailedRollback(_)
+        | Topic::Standing(_)
         | Topic::Fault
         | Topic::Recovery
         | Topic::RunsOut(_)
@@ -196,12 +202,14 @@ fn who(narrator: &Narrator<'_>, bundle: &Bundle) -> Who {
         | Topic::Look(token)
         | Topic::Check(token)
         | Topic::Charge(token)
+        | Topic::FailedRollback(token)
         | Topic::Expiry(token) => Who::Client(token.client),
         Topic::Late(client)
         | Topic::Admission(client)
         | Topic::Restoring(client)
         | Topic::Finish(client) => Who::Client(client),
         Topic::RunsOut(hold) => Who::Client(narrator.hold_intervals[hold].token.client),
+        Topic::Standing(index) => standing_faults(narrator.plan)[index].0,
         Topic::Fault | Topic::Recovery => narrator.fault_target(bundle),
     }
 }

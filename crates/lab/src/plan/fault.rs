@@ -97,6 +97,8 @@ pub enum FaultKind {
     /// A second failover at the same instant goes back to the former primary, which keeps its run
     /// ID but has the replica's data.
     Failover(u8, Duration),
+    /// The third node of a replicated group follows this node again, which was its first primary.
+    ReplicaReturns(u8),
     /// A master's wall clock is stepped by this many milliseconds.
     SetClock(u8, i64),
     /// A master's memory is full.
@@ -149,6 +151,7 @@ impl FaultKind {
             | Self::Strand(_, _, span) => span,
             Self::Crash(_)
             | Self::Failover(..)
+            | Self::ReplicaReturns(_)
             | Self::SetClock(..)
             | Self::Break(..)
             | Self::DelayWrites(..) => Duration::ZERO,

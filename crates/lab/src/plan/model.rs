@@ -2,7 +2,6 @@
 
 use super::ClientPlan;
 use crate::ablation::Ablation;
-use crate::time::Time;
 use std::time::Duration;
 
 /// The size limit of a simulated semaphore.
@@ -37,22 +36,10 @@ pub(crate) struct LockModel {
 
 /// Two masters that are nodes of a replicated group of three, with confirmed writes.
 ///
-/// The third node is not simulated. It follows the first, and then whichever was promoted last.
+/// The third node is not simulated. It follows the first, and then whichever it was last told to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Group {
     pub(crate) nodes: [u8; 2],
-    /// From then on, the third node follows the first again.
-    pub(crate) replica_returns: Option<Duration>,
-}
-
-impl Group {
-    /// The node that the third follows at `now`, given the one that was promoted last.
-    pub(crate) fn followed(&self, promoted: Option<u8>, now: Time) -> u8 {
-        let has_returned = self
-            .replica_returns
-            .is_some_and(|at| now >= Time::ZERO.plus(at));
-        promoted.filter(|_| !has_returned).unwrap_or(self.nodes[0])
-    }
 }
 
 /// The schedule of a periodic job. A history starts at the beginning of a period.

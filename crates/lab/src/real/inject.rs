@@ -23,6 +23,7 @@ pub(super) fn can_inject(kind: FaultKind) -> bool {
         FaultKind::Suspend(..)
         | FaultKind::Freeze(..)
         | FaultKind::Failover(..)
+        | FaultKind::ReplicaReturns(_)
         | FaultKind::Full(..)
         | FaultKind::Break(..) => false,
     }
@@ -77,6 +78,7 @@ impl Testbed {
                 FaultKind::Suspend(..)
                 | FaultKind::Freeze(..)
                 | FaultKind::Failover(..)
+                | FaultKind::ReplicaReturns(_)
                 | FaultKind::Full(..)
                 | FaultKind::Break(..) => {}
             }

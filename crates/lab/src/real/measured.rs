@@ -111,6 +111,7 @@ fn with_duration(kind: FaultKind, span: Duration) -> FaultKind {
         | FaultKind::Freeze(..)
         | FaultKind::Crash(_)
         | FaultKind::Failover(..)
+        | FaultKind::ReplicaReturns(_)
         | FaultKind::SetClock(..)
         | FaultKind::Full(..)
         | FaultKind::Break(..) => kind,

@@ -169,7 +169,10 @@ pub(super) fn span_of(kind: &mut FaultKind) -> Option<&mut Duration> {
         | FaultKind::DelayWrites(_, span)
         | FaultKind::Cut { span, .. }
         | FaultKind::Part { span, .. } => Some(span),
-        FaultKind::Crash(_) | FaultKind::SetClock(..) | FaultKind::Break(..) => None,
+        FaultKind::Crash(_)
+        | FaultKind::ReplicaReturns(_)
+        | FaultKind::SetClock(..)
+        | FaultKind::Break(..) => None,
     }
 }
 
@@ -206,6 +209,7 @@ fn drop_client(plan: &mut Plan, gone: usize) {
             }
             FaultKind::Restart(..)
             | FaultKind::Failover(..)
+            | FaultKind::ReplicaReturns(_)
             | FaultKind::SetClock(..)
             | FaultKind::Full(..) => {}
         }

@@ -34,7 +34,7 @@ pub fn not_tried(plans: impl IntoIterator<Item = Plan>) -> Vec<&'static str> {
                 FaultKind::Pause(..) | FaultKind::Suspend(..) => &[PAUSES, UNFENCED_PAUSES],
                 FaultKind::SetClock(..) => &[CLOCK_JUMPS],
                 FaultKind::DelayWrites(..) => &[DELAYED_WRITES],
-                FaultKind::Failover(..) => &[FAILOVERS],
+                FaultKind::Failover(..) | FaultKind::ReplicaReturns(_) => &[FAILOVERS],
                 FaultKind::Freeze(..) => &[FREEZES],
                 FaultKind::Full(..) => &[FULL_MEMORY],
                 // The watchdog may keep running, so this is no test of a pause.

@@ -79,6 +79,7 @@ impl<R: Rules> World<'_, R> {
                 self.note_key(master, None);
             }
             FaultKind::Failover(master, lag) => self.fail_over(master, lag),
+            FaultKind::ReplicaReturns(master) => self.followed = Some(master),
             FaultKind::SetClock(master, by_ms) => {
                 let server = &mut self.masters[usize::from(master)];
                 server.clock.step(now, by_ms);
@@ -126,7 +127,7 @@ impl<R: Rules> World<'_, R> {
     fn fail_over(&mut self, master: u8, lag: Duration) {
         let (now, group) = (self.env.now, self.env.model.group);
         let group = group.filter(|group| group.nodes.contains(&master));
-        let primary = group.map_or(master, |group| group.followed(self.promoted, now));
+        let primary = group.and(self.followed).unwrap_or(master);
         let counter = self.masters[usize::from(master)].counter();
         match self
             .masters
@@ -139,7 +140,7 @@ impl<R: Rules> World<'_, R> {
         self.env.note_counter(master, counter, replicated);
 
         if group.is_some() {
-            self.promoted = Some(master);
+            self.followed = Some(master);
         }
         self.sever_all(master);
         self.note_key(master, self.masters[usize::from(master)].memory.key);

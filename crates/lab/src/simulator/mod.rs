@@ -93,8 +93,8 @@ struct World<'p, R: Rules> {
     pending_faults: Vec<u8>,
     /// The number of events already checked against those triggers.
     events_checked: usize,
-    /// The node of the replicated group that was promoted last.
-    promoted: Option<u8>,
+    /// The node of the replicated group that its third node follows.
+    followed: Option<u8>,
 }
 
 impl<'p, R: Rules> World<'p, R> {
@@ -122,7 +122,7 @@ impl<'p, R: Rules> World<'p, R> {
             resource: Resource::for_plan(plan),
             pending_faults: Vec::new(),
             events_checked: 0,
-            promoted: None,
+            followed: plan.model.group.map(|group| group.nodes[0]),
         };
         if let Some(annotations) = &mut world.env.annotations
             && plan.clients.iter().any(|client| client.fenced)
@@ -331,15 +331,9 @@ impl<'p, R: Rules> World<'p, R> {
 
     /// Whether the request needs no replica's confirmation, or gets it.
     fn is_confirmed(&self, master: u8, command: &Command) -> bool {
-        let Some(group) = self
-            .env
-            .model
-            .group
-            .filter(|group| group.nodes.contains(&master))
-        else {
-            return true;
-        };
-        master == group.followed(self.promoted, self.env.now)
+        let group = self.env.model.group;
+        group.is_none_or(|group| !group.nodes.contains(&master))
+            || self.followed == Some(master)
             || matches!(
                 command,
                 Command::Delete { .. } | Command::DeleteByHash | Command::Listen

@@ -39,6 +39,27 @@ fn a_repeated_token_is_labelled_although_its_hold_is_short() {
     }
 }
 
+#[test]
+#[ignore = "needs chromium"]
+fn a_flag_at_the_start_of_the_timeline_is_not_covered() {
+    let mut browser = Browser::start(&browser::find().expect("chromium is in PATH"));
+    let mut scenario = scenario::file("payment-two-commands")
+        .expect("it is there")
+        .clone();
+    // The violation then comes in the first instant of a long run.
+    let changes =
+        ["min-latency=1us", "max-latency=1us"].map(|one| one.parse().expect("it is valid"));
+    scenario.apply(&changes).expect("they are valid");
+    let file = write("early-flag", &scenario.page(&scenario.run(), ""));
+
+    browser.open(&file, DESKTOP);
+    let is_whole = browser.ask(
+        "document.querySelector('.flags .room span').getBoundingClientRect().left
+            >= document.querySelector('.flags .name').getBoundingClientRect().right",
+    );
+    assert_eq!(is_whole, true);
+}
+
 fn check_pages(runs: &[(&str, &str)], devices: &[Device]) {
     let program = browser::find().expect("chromium is in PATH");
     let mut browser = Browser::start(&program);
@@ -193,7 +214,7 @@ fn check_text(browser: &mut Browser, headline: &str) {
     let text = browser.ask("document.body.innerText").to_string();
     assert!(text.contains("last check before a write"), "no legend");
     assert!(
-        text.contains("did not test") && !text.contains("a new deployment"),
+        text.contains("did not test") && !text.contains("new masters grant"),
         "untested claims are folded"
     );
     let files = browser.ask("performance.getEntriesByType('resource').length");

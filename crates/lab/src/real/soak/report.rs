@@ -114,6 +114,7 @@ fn kind(fault_kind: FaultKind) -> &'static str {
         | FaultKind::Freeze(..)
         | FaultKind::Block(..)
         | FaultKind::Failover(..)
+        | FaultKind::ReplicaReturns(_)
         | FaultKind::Full(..)
         | FaultKind::Break(..)
         | FaultKind::DelayWrites(..) => "something else",

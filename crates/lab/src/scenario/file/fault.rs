@@ -290,6 +290,7 @@ impl FaultSpec {
             FaultKind::DelayWrites(_, span) => lasting(Kind::DelayWrite, span),
             FaultKind::Restart(_, span) => lasting(Kind::Restart, span),
             FaultKind::Failover(_, lag) => lasting(Kind::Failover, lag),
+            FaultKind::ReplicaReturns(_) => unreachable!("a random plan has no group"),
             FaultKind::SetClock(_, step_ms) => Self {
                 step_ms,
                 ..Self::new(Kind::ClockJump)

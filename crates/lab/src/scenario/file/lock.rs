@@ -3,7 +3,11 @@
 use super::ScenarioFile;
 use super::keys::{Key, key};
 use super::values::{Choice, Codec, Flag, HOUR, Integer, MasterName, SPAN, Several, Span};
-use crate::plan::{ClientPlan, Expiry, Flaw, Group, LockModel, LockStrategy, MAX_PERMITS, Period};
+use crate::plan::{
+    ClientPlan, Expiry, Fault, FaultKind, Flaw, Group, LockModel, LockStrategy, MAX_PERMITS,
+    Period, Trigger,
+};
+use crate::time::Time;
 use std::time::Duration;
 
 /// A `[[client]]` table.
@@ -138,7 +142,7 @@ impl ScenarioFile {
             at_most_once,
             flaw,
             group,
-            replica_returns,
+            ..
         } = self.kind;
         let period = period.map(|length| Period {
             length,
@@ -148,10 +152,7 @@ impl ScenarioFile {
             permits,
             period,
             flaw,
-            group: group.map(|nodes| Group {
-                nodes,
-                replica_returns,
-            }),
+            group: group.map(|nodes| Group { nodes }),
             without: self.without,
             is_scenario: true,
             ..LockModel::default()
@@ -168,6 +169,15 @@ impl ScenarioFile {
             model.clocks_ahead[index] = client.clock_ahead_ms;
         }
         model
+    }
+
+    /// The fault that the key `replica-returns` stands for.
+    pub(super) fn returning_replica(&self) -> Option<Fault> {
+        let [primary, _] = self.kind.group?;
+        Some(Fault {
+            when: Trigger::At(Time::ZERO.plus(self.kind.replica_returns?)),
+            kind: FaultKind::ReplicaReturns(primary),
+        })
     }
 
     /// The value of `lock`, if it is the same for all clients.

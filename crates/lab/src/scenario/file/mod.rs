@@ -105,6 +105,7 @@ impl ScenarioFile {
 
     /// The simulator's input.
     pub fn plan(&self) -> Plan {
+        let faults = self.faults.iter().flat_map(FaultSpec::expand);
         Plan {
             seed: self.seed,
             setting: self.setting.clone(),
@@ -113,7 +114,7 @@ impl ScenarioFile {
                 .iter()
                 .map(|client| client.plan.clone())
                 .collect(),
-            faults: self.faults.iter().flat_map(FaultSpec::expand).collect(),
+            faults: faults.chain(self.returning_replica()).collect(),
             model: self.model(),
         }
     }
