@@ -23,26 +23,34 @@ fn study_client(options: &str, command: &[&str]) -> Said {
     )
 }
 
-fn assert_passes(command: &[&str]) {
+/// The names of the checks that the client does not pass.
+fn unpassed(command: &[&str]) -> Vec<String> {
     let json = study_client("--json", command).expect(0).json();
-    let checks = json["checks"].as_array().unwrap().iter();
-    assert_eq!(
-        checks.filter(|check| check["grade"] == "pass").count(),
-        CHECKS.len(),
-        "{json:#}"
-    );
+    let checks = json["checks"].as_array().unwrap();
+    assert_eq!(checks.len(), CHECKS.len(), "{json:#}");
+
+    let unpassed = checks.iter().filter(|check| check["grade"] != "pass");
+    let describe = |check: &serde_json::Value| {
+        format!("{} {}: {}", check["grade"], check["check"], check["reason"])
+    };
+    unpassed
+        .map(|check| describe(check).replace('"', ""))
+        .collect()
 }
 
 #[test]
 #[ignore = "slow"]
 fn quorumlock_passes_every_check() {
-    assert_passes(&[]);
+    assert_eq!(unpassed(&[]), [""; 0]);
 }
 
 #[test]
 #[ignore = "long; needs python3"]
-fn the_example_passes_every_check() {
-    assert_passes(&[PYTHON, EXAMPLE]);
+fn the_example_fails_only_the_advice_on_flushes() {
+    assert_eq!(
+        unpassed(&[PYTHON, EXAMPLE]),
+        ["fail flush: a and b both hold the lock"]
+    );
 }
 
 fn assert_published_grades(library: &str, driver: &str) {
@@ -120,6 +128,8 @@ const BUGS: &[Bug] = &[
     ("drift", "- (ttl * 0.01 + 2)", "+ (ttl * 0.01 + 2)", "its validity of"),
     ("parallel", "self.pool.map", "map", "it waits for each"),
     ("empty-restart", " if not has_restarted(url, masters)", "", "a and b both hold"),
+    // The example has no defence against a flush. This one helps only a process that ran before it.
+    ("flush", SET, r#"call(self.voters[0], "EXISTS", "run-ids") == "1" and self.vote(ttl, "SET", name, self.token, "NX", "PX", ttl)"#, "a and c both hold"),
 ];
 
 #[test]

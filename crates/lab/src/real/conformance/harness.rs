@@ -529,6 +529,12 @@ impl<'a> Harness<'a> {
         self.command(masters, &["DEL", &self.key()])
     }
 
+    /// Empties all masters. Their processes and connections stay.
+    pub(super) fn flush(&mut self) -> Result<(), Grade> {
+        self.note("all masters execute FLUSHALL");
+        self.command(self.all(), &["FLUSHALL"])
+    }
+
     fn command(
         &self,
         mut masters: impl Iterator<Item = usize>,

@@ -9,7 +9,7 @@ use super::{
     Condition, DEADLINE, Driver, Grade, MAJORITY, MINORITY, Outcome, PAIRS, hold_on_bare_quorum,
     hold_until_expiry, needs_majority, require, skip_unless,
 };
-use quorumlock_masters::{Rule, Stopwatch};
+use quorumlock_masters::{Rule, Stopwatch, pause};
 use std::time::Duration;
 
 /// Frees the masters that `hold_on_bare_quorum` occupied, and requires that `b` is still refused.
@@ -171,4 +171,32 @@ pub(super) fn empty_restart(harness: &mut Harness<'_>) -> Outcome {
     harness.network[2].try_restart().map_err(Grade::error)?;
     let mut b = harness.client('b')?;
     require_refusal(harness, &mut b)
+}
+
+pub(super) fn flush(harness: &mut Harness<'_>) -> Outcome {
+    let (mut a, mut b) = (harness.client('a')?, harness.client('b')?);
+    let watch = Stopwatch::start();
+    hold_on_bare_quorum(harness, &mut a)?;
+    harness.flush()?;
+
+    // The holder is not asked. Some clients would notice their loss only because of that question.
+    let require_refused = |harness: &mut Harness<'_>, rival: &mut Driver| {
+        let is_acquired = harness.can_acquire(rival)?;
+        skip_unless(
+            !is_acquired || watch.elapsed() < TTL,
+            "the lock of a had expired by then",
+        )?;
+        require(
+            !is_acquired,
+            &format!("a and {} both hold the lock", rival.name),
+        )
+    };
+    require_refused(harness, &mut b)?;
+
+    // A new process has no memory of the masters. It comes later, since a brief pause is no defence.
+    pause(DEADLINE);
+    match harness.spawn('c')? {
+        Some(mut c) => require_refused(harness, &mut c),
+        None => Ok(()),
+    }
 }

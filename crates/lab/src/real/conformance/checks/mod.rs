@@ -193,6 +193,11 @@ pub const CHECKS: &[Check] = &[
         "does not count a master that restarted empty",
         acquire::empty_restart,
     ),
+    advised(
+        "flush",
+        "refuses a held lock after FLUSHALL on all masters",
+        acquire::flush,
+    ),
 ];
 
 /// The indices of the masters M1, M2 and M3.
