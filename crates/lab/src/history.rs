@@ -34,7 +34,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// The client that takes an emptied master for a new one in this event, if any.
+    /// The client that admits an emptied master by a roll call in this event, if any.
     pub(crate) fn misled_client(&self) -> Option<u8> {
         match self.what {
             EventKind::Done(message, Effect::Missing) if message.kind == RequestKind::Admit => {
@@ -152,6 +152,8 @@ pub enum RequestKind {
     Count,
     /// Read or write the admission marker, the key by which clients detect a restarted master.
     Admit,
+    /// Read the key of a held lock, after a master's marker has changed.
+    Inspect,
     /// Subscribe to release notifications.
     Listen,
     /// Set the key's TTL without checking its owner.
@@ -170,6 +172,9 @@ pub enum Effect {
     Missing,
     /// The request extended or deleted the key of this other attempt.
     ToAnother(TokenId),
+    /// The request succeeded, but does not count: the master no longer has the marker by which the
+    /// client admitted it.
+    Unmarked,
     /// An OOM error.
     Full,
     /// A NOSCRIPT error.

@@ -389,6 +389,8 @@ fn add_move_and_remove_faults(page: &mut Page) {
         "M2 crashes",
         "a and b are cut off from M2",
         "The clock of M2 is stepped",
+        "M2 is flushed",
+        "M2 evicts keys",
     ]
     .into_iter()
     .enumerate()

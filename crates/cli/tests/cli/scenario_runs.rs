@@ -114,8 +114,8 @@ fn emptied_masters_pass_for_new_only_if_no_client_objects() {
         let out = run(&format!("restart-of-all --set {changes}"));
         for words in [
             "broken   at most one client",
-            "assumes a new deployment",
-            "b took them for a new deployment",
+            "so there is no quarantine",
+            "b let them vote without a quarantine",
         ] {
             assert_eq!(out.contains(words), is_misled, "{out}");
         }

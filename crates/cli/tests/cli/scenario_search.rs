@@ -62,7 +62,10 @@ fn the_restart_row_names_the_new_deployment_and_each_remedy_turns_it() {
     let outlasts_roll_call = format!("{UNPAUSED} --set ttl=10s");
     let found = search(&outlasts_roll_call, 1);
     let description = row(&found, "restart")["description"].as_str().unwrap();
-    for words in ["b first connects at", "b took them for a new deployment"] {
+    for words in [
+        "b first connects at",
+        "b let them vote without a quarantine",
+    ] {
         assert!(description.contains(words), "{description}");
     }
     for remedy in ["restarts=strict", "persistence=always", "ttl=1s"] {

@@ -55,13 +55,7 @@ impl Coverage {
         faults: &FaultLog,
         findings: &mut Findings,
     ) {
-        self.holds.clear();
-        self.accesses.clear();
-        self.wants.clear();
-        self.wants.resize(plan.clients.len(), false);
-        self.had_setback.clear();
-        self.had_setback.resize(plan.clients.len(), false);
-
+        self.reset(plan);
         for event in &history.events {
             let now = event.at;
             match event.what {
@@ -89,10 +83,7 @@ impl Coverage {
                     }
                     self.contend(findings, now);
                 }
-                EventKind::Lost(token, _) => {
-                    self.had_setback[usize::from(token.client)] = true;
-                    self.end_hold(token, false);
-                }
+                EventKind::Lost(token, _) => self.end_hold(token, false),
                 EventKind::Releases(token) => self.end_hold(token, true),
                 EventKind::Done(message, Effect::Foreign)
                     if matches!(
@@ -103,14 +94,7 @@ impl Coverage {
                     findings.mark_tested(Claim::OwnKeysOnly);
                 }
                 EventKind::Looked { token, job, answer } => {
-                    self.note_job(findings, token, job);
-                    // A periodic job reads from the masters, not from the resource.
-                    if plan.model.period.is_none() {
-                        self.note_access(findings, token, false);
-                    }
-                    if let (Answer::Again, Some(hold)) = (answer, self.hold(token)) {
-                        hold.owes_write = false;
-                    }
+                    self.note_read(findings, token, job, answer);
                 }
                 EventKind::Charged { token, job, .. } => {
                     self.note_job(findings, token, job);
@@ -138,6 +122,15 @@ impl Coverage {
                 | EventKind::FaultEnds(_) => {}
             }
         }
+    }
+
+    fn reset(&mut self, plan: &Plan) {
+        self.holds.clear();
+        self.accesses.clear();
+        self.wants.clear();
+        self.wants.resize(plan.clients.len(), false);
+        self.had_setback.clear();
+        self.had_setback.resize(plan.clients.len(), false);
     }
 
     fn hold(&mut self, token: TokenId) -> Option<&mut Hold> {
@@ -185,6 +178,7 @@ impl Coverage {
     }
 
     fn end_hold(&mut self, token: TokenId, is_released: bool) {
+        self.had_setback[usize::from(token.client)] |= !is_released;
         if let Some(hold) = self.hold(token) {
             hold.is_claimed = false;
             hold.owes_write &= !is_released;
@@ -196,6 +190,18 @@ impl Coverage {
         let own = self.holds.iter_mut();
         for hold in own.filter(|hold| hold.token.client == client) {
             (hold.is_claimed, hold.owes_write) = (false, false);
+        }
+    }
+
+    fn note_read(&mut self, findings: &mut Findings, token: TokenId, job: u8, answer: Answer) {
+        self.note_job(findings, token, job);
+
+        // A periodic job reads from the masters, not from the resource.
+        if findings.model.period.is_none() {
+            self.note_access(findings, token, false);
+        }
+        if let (Answer::Again, Some(hold)) = (answer, self.hold(token)) {
+            hold.owes_write = false;
         }
     }
 

@@ -92,6 +92,7 @@ impl InjectedFault {
         match self.kind {
             // Keys expire early.
             FaultKind::SetClock(of, by_ms) => of == master && by_ms > 0,
+            FaultKind::Flush(of) | FaultKind::Evict(of) => of == master,
             _ => self.affects_link(client, master) || self.loses_data(master),
         }
     }
@@ -102,7 +103,7 @@ impl InjectedFault {
             || self.makes_unusable(client, master)
     }
 
-    /// Whether this master may have lost data.
+    /// Whether this master may have lost data, along with its connections.
     pub(super) fn loses_data(&self, master: u8) -> bool {
         match self.kind {
             FaultKind::Restart(of, _) | FaultKind::Failover(of, _) => of == master,

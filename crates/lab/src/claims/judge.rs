@@ -31,7 +31,7 @@ pub(crate) struct Judge {
     first_fence: u64,
     /// For each client, the highest fencing token issued before its attempt began.
     fences_before: Vec<u64>,
-    /// Whether a watchdog extended a lock past its initial validity or after a master restarted.
+    /// Whether a watchdog extended a lock past its initial validity or after a master lost data.
     outlived: bool,
     faults: FaultLog,
     /// For each master, the key's owner and expiry, or `None` and the time it was removed.
@@ -60,8 +60,8 @@ struct Hold {
     since: Time,
     /// A bitmask of the masters that stored the key at `since`.
     stored_by: u8,
-    /// A master with its key restarted meanwhile.
-    saw_restart: bool,
+    /// A master with its key restarted, was flushed or evicted it meanwhile.
+    saw_data_loss: bool,
 }
 
 impl Judge {
@@ -260,9 +260,9 @@ impl Judge {
         };
         self.progress.note_fault(kind, now.plus(excuse));
         match kind {
-            FaultKind::Restart(master, _) => {
+            FaultKind::Restart(master, _) | FaultKind::Flush(master) | FaultKind::Evict(master) => {
                 for hold in &mut self.holds {
-                    hold.saw_restart |= hold.is_claimed && hold.stored_by >> master & 1 == 1;
+                    hold.saw_data_loss |= hold.is_claimed && hold.stored_by >> master & 1 == 1;
                 }
             }
             FaultKind::Crash(client) => {
@@ -357,7 +357,7 @@ impl Judge {
             fence,
             since: now,
             stored_by,
-            saw_restart: false,
+            saw_data_loss: false,
         });
     }
 
@@ -377,7 +377,7 @@ impl Judge {
 
         let is_old = now >= hold.began.plus(hold.initial_validity);
         let has_watchdog = plan.clients[usize::from(token.client)].watchdog;
-        self.outlived |= has_watchdog && (is_old || hold.saw_restart);
+        self.outlived |= has_watchdog && (is_old || hold.saw_data_loss);
     }
 
     fn extend_hold(

@@ -113,7 +113,7 @@ fn random_change(draws: &mut SeededRng, file: &ScenarioFile) -> String {
     let span = format!("{}ms", 1 + draws.below(3_000));
 
     let (client_key, master_key) = (format!("client='{client}'"), format!("master={masters:?}"));
-    let fault = match draws.below(5) {
+    let fault = match draws.below(6) {
         0 => format!("kind='crash',{client_key}"),
         1 => {
             let kind = draws.one_of(&["pause", "freeze", "block", "delay-write"]);
@@ -123,7 +123,8 @@ fn random_change(draws: &mut SeededRng, file: &ScenarioFile) -> String {
             let kind = draws.one_of(&["cut", "strand"]);
             format!("kind='{kind}',{client_key},{master_key},for='{span}'")
         }
-        3 => format!("kind='restart',{master_key},for='{span}'"),
+        3 => format!("kind='{}',{master_key}", draws.one_of(&["flush", "evict"])),
+        4 => format!("kind='restart',{master_key},for='{span}'"),
         _ => format!(
             "kind='clock-jump',{master_key},by='{}{span}'",
             draws.one_of(&["", "-"])
@@ -146,6 +147,20 @@ fn random_change(draws: &mut SeededRng, file: &ScenarioFile) -> String {
         8 => "new-deployment=on".to_owned(),
         9 => format!("fault={{{fault},at='{}ms'}}", draws.below(3_000)),
         _ => format!("fault={{{fault},when='{client} {event}'}}"),
+    }
+}
+
+/// A read of the account, or a write to it.
+struct Request {
+    token: TokenId,
+    job: u8,
+    answer: Answer,
+    is_write: bool,
+}
+
+impl Request {
+    fn does_job(&self) -> bool {
+        self.is_write && self.answer == Answer::Accepted
     }
 }
 
@@ -211,14 +226,18 @@ impl Run {
         holds.collect()
     }
 
-    /// Each access to the account: its attempt, its job, and its answer if it is a write.
-    fn accesses(&self) -> Vec<(TokenId, u8, Option<Answer>)> {
-        let accesses = self.events().filter_map(|event| match event.what {
-            EventKind::Looked { token, job, .. } => Some((token, job, None)),
-            EventKind::Charged { token, job, answer } => Some((token, job, Some(answer))),
+    fn requests(&self) -> Vec<Request> {
+        let requests = self.events().filter_map(|event| match event.what {
+            EventKind::Looked { token, job, answer }
+            | EventKind::Charged { token, job, answer } => Some(Request {
+                token,
+                job,
+                answer,
+                is_write: matches!(event.what, EventKind::Charged { .. }),
+            }),
             _ => None,
         });
-        accesses.collect()
+        requests.collect()
     }
 
     fn one_holder(&self) -> (bool, bool) {
@@ -255,38 +274,38 @@ impl Run {
     }
 
     fn in_order(&self) -> (bool, bool) {
-        let (holds, mut accesses) = (self.holds(), self.accesses());
+        let (holds, mut requests) = (self.holds(), self.requests());
         let rank = |token| holds.iter().position(|hold| hold.1 == token);
         // A periodic job reads from the masters.
-        accesses.retain(|(token, _, write)| {
-            rank(*token).is_some() && (write.is_some() || self.0.plan.model.period.is_none())
+        requests.retain(|one| {
+            rank(one.token).is_some() && (one.is_write || self.0.plan.model.period.is_none())
         });
 
         let (mut is_ordered, mut is_overtaken) = (true, false);
-        for (index, (token, _, write)) in accesses.iter().enumerate() {
-            let earlier = &accesses[..index];
-            let is_late = earlier.iter().any(|one| rank(one.0) > rank(*token));
-            is_ordered &= !(is_late && *write == Some(Answer::Accepted));
+        for (index, request) in requests.iter().enumerate() {
+            let earlier = || requests[..index].iter();
+            let mut accesses = earlier().filter(|one| one.answer != Answer::Stale);
+            let is_late = accesses.any(|one| rank(one.token) > rank(request.token));
+            is_ordered &= !(is_late && request.does_job());
 
-            let has_written = |older| earlier.iter().any(|one| one.0 == older && one.2.is_some());
-            let mut older = holds.iter().take_while(|hold| hold.1 != *token);
+            let has_written = |older| earlier().any(|one| one.token == older && one.is_write);
+            let mut older = holds.iter().take_while(|hold| hold.1 != request.token);
             is_overtaken |= older.any(|hold| !has_written(hold.1));
         }
         (is_ordered, is_overtaken)
     }
 
     fn once(&self) -> (bool, bool) {
-        let accesses = self.accesses();
-        let done = accesses
-            .iter()
-            .filter(|one| one.2 == Some(Answer::Accepted));
-        let done = Vec::from_iter(done.map(|(_, job, _)| job));
+        let requests = self.requests();
+        let done = requests.iter().filter(|one| one.does_job());
+        let done = Vec::from_iter(done.map(|one| one.job));
 
-        let is_repeated = |(token, job, _): &(TokenId, u8, _)| {
-            accesses.iter().any(|one| one.1 == *job && one.0 != *token)
+        let is_repeated = |one: &Request| {
+            let mut others = requests.iter().filter(|other| other.token != one.token);
+            others.any(|other| other.job == one.job)
         };
         let is_unique = BTreeSet::from_iter(&done).len() == done.len();
-        (is_unique, accesses.iter().any(is_repeated))
+        (is_unique, requests.iter().any(is_repeated))
     }
 
     fn fences_grow(&self) -> (bool, bool) {

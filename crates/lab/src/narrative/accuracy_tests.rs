@@ -357,7 +357,7 @@ fn had_key(history: &History, request: &Exchange) -> bool {
 
     let mut earlier = history.events.iter().take_while(before);
     earlier.any(|event| match event.what {
-        EventKind::Done(set, Effect::Yes) => {
+        EventKind::Done(set, Effect::Yes | Effect::Unmarked) => {
             (set.token, set.master) == (token, master)
                 && matches!(set.kind, RequestKind::Set | RequestKind::Heal)
         }
@@ -369,7 +369,10 @@ fn had_key(history: &History, request: &Exchange) -> bool {
 }
 
 fn succeeded(request: &Exchange) -> bool {
-    matches!(request.done, Some((_, Effect::Yes | Effect::ToAnother(_))))
+    matches!(
+        request.done,
+        Some((_, Effect::Yes | Effect::Unmarked | Effect::ToAnother(_)))
+    )
 }
 
 /// The words that are plain numbers, which excludes the names of masters.

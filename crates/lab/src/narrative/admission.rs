@@ -2,15 +2,16 @@
 //!
 //! A history has the requests for a master's marker. What the client concluded is an annotation.
 
+use super::exchange::Exchange;
 use super::grouping::Bundle;
 use super::narrator::Narrator;
 use super::sentence::{client, moment};
-use crate::history::{Event, History, RequestKind};
+use crate::history::{Event, History, RequestKind, TokenId};
 use crate::simulator::{AdmissionResult, Eligibility};
 use crate::time::Time;
 use std::collections::BTreeMap;
 
-/// An interval in which clients kept a master from voting.
+/// An interval in which clients kept a master from voting: a quarantine, or a roll call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quarantine {
     pub(crate) master: u8,
@@ -30,11 +31,12 @@ pub(crate) fn quarantines(history: &History, results: &[AdmissionResult]) -> Vec
         let master = result.master;
         let until = match result.eligibility {
             Eligibility::QuarantinedUntil(until) => until,
-            Eligibility::Undecided | Eligibility::InRollCallUntil(_) => {
+            Eligibility::Undecided => {
                 first_doubts.entry(master).or_insert(result.event);
                 continue;
             }
-            Eligibility::MayVote => {
+            // A roll call has a bar of its own.
+            Eligibility::MayVote | Eligibility::InRollCallUntil(_) => {
                 first_doubts.remove(&master);
                 continue;
             }
@@ -56,6 +58,27 @@ pub(crate) fn quarantines(history: &History, results: &[AdmissionResult]) -> Vec
     quarantines
 }
 
+/// Each master's roll calls, up to their end or to the first reading that shows an objection.
+pub(crate) fn roll_calls(history: &History, results: &[AdmissionResult]) -> Vec<Quarantine> {
+    let mut roll_calls: Vec<Quarantine> = Vec::new();
+    for result in results {
+        let (master, from) = (result.master, history.events[result.event].at);
+        let is_running = |other: &&mut Quarantine| other.master == master && from < other.until;
+
+        match (result.eligibility, roll_calls.iter_mut().rfind(is_running)) {
+            (Eligibility::InRollCallUntil(until), None) => roll_calls.push(Quarantine {
+                master,
+                event: result.event,
+                from,
+                until,
+            }),
+            (Eligibility::QuarantinedUntil(_), Some(running)) => running.until = from,
+            _ => {}
+        }
+    }
+    roll_calls
+}
+
 impl Narrator<'_> {
     pub(super) fn admission(&self, bundle: &Bundle, of: u8) -> String {
         let asked = self.exchanges(bundle, RequestKind::Admit);
@@ -63,14 +86,38 @@ impl Narrator<'_> {
 
         let result = match self.events(bundle).find_map(Event::misled_client) {
             Some(_) => {
-                ". Nobody has objected to the roll call, so it assumes a new deployment, which needs no quarantine"
-                    .to_owned()
+                ". Nobody has objected to the roll call, so there is no quarantine".to_owned()
             }
             None => self.eligibility(bundle, &asked),
         };
 
         let (a, masters) = (client(of), self.masters(asked));
-        format!("{a} checks whether {masters} may vote{result}")
+        match self.is_objection(bundle) {
+            true => format!(
+                "{a} objects, since its key is gone, and checks whether {masters} may vote{result}"
+            ),
+            false => format!("{a} checks whether {masters} may vote{result}"),
+        }
+    }
+
+    /// Whether a holder has a master quarantined in this bundle, because its key is gone.
+    pub(super) fn is_objection(&self, bundle: &Bundle) -> bool {
+        let mut events = bundle.events.iter();
+        events.any(|event| self.annotations.objections.contains(event))
+    }
+
+    pub(super) fn inspection(&self, bundle: &Bundle, token: TokenId) -> String {
+        let is_gone = |read: &&Exchange| read.heard.is_some() && !read.succeeded();
+        let reads = || self.exchanges(bundle, RequestKind::Inspect);
+        let gone = Vec::from_iter(reads().filter(is_gone).map(|read| read.message.master));
+
+        let result = match gone.is_empty() {
+            false => format!(": it is gone from {}", self.masters(gone)),
+            true if reads().all(|read| read.heard.is_some()) => ": it is still there".to_owned(),
+            true => String::new(),
+        };
+        let a = client(token.client);
+        format!("{a} has noticed a changed marker, and looks for its key{result}")
     }
 
     /// The answer to a check of the masters `asked`, or nothing if the replies give none.

@@ -25,6 +25,8 @@ pub struct Exchange {
     pub(crate) heard: Option<Time>,
     /// The key's owner when the request arrived.
     pub(crate) holder: Option<TokenId>,
+    /// The holder that only the master's ledger listed then, if the run shows ledgers.
+    pub(super) listed: Option<TokenId>,
     /// Whether the master had stored this attempt's key at any time before that.
     pub(super) had_key: bool,
     /// The key's new expiry, if this request set or extended it.
@@ -97,23 +99,7 @@ impl Exchanges {
                 let link = (message.token.client, message.master);
                 let is_stranded = self.stranded.contains(&link);
                 let index = known.unwrap_or_else(|| self.find(message, is_stranded, open));
-                let key = self.keys.get(usize::from(message.master)).copied();
-                let key = key.flatten().filter(|(_, until)| at <= *until);
-                self.all[index].done = Some((at, effect));
-                self.all[index].holder = key.map(|(holder, _)| holder);
-
-                // The history has no events for the keys of permits and readers.
-                let place = (message.token, message.master);
-                self.all[index].had_key = self.stored.contains(&place);
-                if matches!(message.kind, RequestKind::Set | RequestKind::Heal)
-                    && self.all[index].succeeded()
-                {
-                    self.stored.insert(place);
-                }
-
-                let after = self.counters.get(usize::from(message.master)).copied();
-                let before = annotations.counter_change(event).map(|change| change.from);
-                self.all[index].counter = after.map(|after| (before.unwrap_or(after), after));
+                self.execute(index, annotations, at, effect);
                 Some(index)
             }
             EventKind::Heard(message, _) => {
@@ -168,6 +154,29 @@ impl Exchanges {
         }
     }
 
+    /// Completes the exchange at `index` with what its master did and had.
+    fn execute(&mut self, index: usize, annotations: &Annotations, at: Time, effect: Effect) {
+        let (event, message) = (self.by_event.len(), self.all[index].message);
+        let key = self.keys.get(usize::from(message.master)).copied();
+        let key = key.flatten().filter(|(_, until)| at <= *until);
+        self.all[index].done = Some((at, effect));
+        self.all[index].holder = key.map(|(holder, _)| holder);
+        self.all[index].listed = annotations.listed(message.master, at);
+
+        // The history has no events for the keys of permits and readers.
+        let place = (message.token, message.master);
+        self.all[index].had_key = self.stored.contains(&place);
+        if matches!(message.kind, RequestKind::Set | RequestKind::Heal)
+            && self.all[index].succeeded()
+        {
+            self.stored.insert(place);
+        }
+
+        let after = self.counters.get(usize::from(message.master)).copied();
+        let before = annotations.counter_change(event).map(|change| change.from);
+        self.all[index].counter = after.map(|after| (before.unwrap_or(after), after));
+    }
+
     fn begin(&mut self, message: Message, sent: Option<Time>) -> usize {
         let index = self.all.len();
         self.unanswered_of(message).push(index);
@@ -177,6 +186,7 @@ impl Exchanges {
             done: None,
             heard: None,
             holder: None,
+            listed: None,
             had_key: false,
             until: None,
             counter: None,
@@ -237,7 +247,10 @@ impl Exchange {
 
     /// Whether the master did what was asked.
     pub(super) fn succeeded(&self) -> bool {
-        matches!(self.done, Some((_, Effect::Yes | Effect::ToAnother(_))))
+        matches!(
+            self.done,
+            Some((_, Effect::Yes | Effect::Unmarked | Effect::ToAnother(_)))
+        )
     }
 
     /// The index of the event in which the client received the reply, if that precedes `limit`.
@@ -270,6 +283,7 @@ impl Exchange {
             }
             RequestKind::Count => format!("reads the fencing counter on {m}"),
             RequestKind::Admit => format!("checks whether {m} may vote"),
+            RequestKind::Inspect => format!("looks for its key on {m}"),
             RequestKind::Listen => format!("subscribes to release notifications on {m}"),
             RequestKind::Expire => format!("sends EXPIRE to {m}"),
         }
@@ -293,7 +307,19 @@ impl Exchange {
             return text;
         }
 
+        if let (RequestKind::Set | RequestKind::Heal, Effect::Foreign, Some(listed)) =
+            (self.message.kind, effect, self.listed)
+        {
+            return format!("refuses: its ledger lists {}", client(listed.client));
+        }
+
         match (self.message.kind, effect) {
+            (RequestKind::Count, Effect::Unmarked) => {
+                "replies, but its marker has changed".to_owned()
+            }
+            (_, Effect::Unmarked) => format!("sets the key{until}, but its marker has changed"),
+            (RequestKind::Inspect, Effect::Yes) => "has it".to_owned(),
+            (RequestKind::Inspect, Effect::Foreign) => format!("has the key of {whose} instead"),
             (RequestKind::Set, Effect::Yes) => format!("grants it{until}"),
             (RequestKind::Set, Effect::Foreign) => format!("refuses: held by {whose}"),
             (RequestKind::Heal, Effect::Yes) => format!("recreates it{until}"),
@@ -309,7 +335,7 @@ impl Exchange {
             (RequestKind::Count | RequestKind::Admit | RequestKind::Listen, Effect::Yes) => {
                 "replies".to_owned()
             }
-            (RequestKind::Admit, Effect::Missing) => "is taken for a new master".to_owned(),
+            (RequestKind::Admit, Effect::Missing) => "is admitted by its roll call".to_owned(),
             (RequestKind::Raise, Effect::Foreign) => {
                 "refuses: the key is gone, or the counter is not lower".to_owned()
             }

@@ -21,6 +21,8 @@ fn without_targets(kind: FaultKind) -> FaultKind {
         FaultKind::Restart(_, span) => FaultKind::Restart(0, span),
         FaultKind::Failover(_, lag) => FaultKind::Failover(0, lag),
         FaultKind::ReplicaReturns(_) => FaultKind::ReplicaReturns(0),
+        FaultKind::Flush(_) => FaultKind::Flush(0),
+        FaultKind::Evict(_) => FaultKind::Evict(0),
         FaultKind::SetClock(_, by) => FaultKind::SetClock(0, by),
         FaultKind::Full(_, span) => FaultKind::Full(0, span),
         FaultKind::Cut { way, span, .. } => FaultKind::Cut {
@@ -49,6 +51,8 @@ pub fn targets_of(kind: FaultKind) -> (Vec<u8>, Vec<u8>) {
         FaultKind::Restart(master, _)
         | FaultKind::Failover(master, _)
         | FaultKind::ReplicaReturns(master)
+        | FaultKind::Flush(master)
+        | FaultKind::Evict(master)
         | FaultKind::SetClock(master, _)
         | FaultKind::Full(master, _) => (Vec::new(), vec![master]),
         FaultKind::Cut { client, master, .. }
@@ -128,6 +132,11 @@ impl Targets {
         list(clients.chain(self.masters.iter().copied().map(master)))
     }
 
+    fn broken_connection(&self) -> String {
+        let (clients, masters) = (self.clients(), self.masters());
+        format!("The connection between {clients} and {masters} breaks")
+    }
+
     /// Picks the singular or plural form.
     fn form<'a>(&self, one: &'a str, many: &'a str) -> &'a str {
         match self.clients.len() + self.masters.len() {
@@ -180,6 +189,8 @@ fn describe(kinds: &[FaultKind], masters: usize) -> String {
         FaultKind::ReplicaReturns(_) => {
             format!("The third node returns to {all}, and confirms its writes")
         }
+        FaultKind::Flush(_) => format!("{all} {is} flushed (FLUSHALL)"),
+        FaultKind::Evict(_) => format!("{all} evict{s} keys to free memory"),
         FaultKind::SetClock(_, by_ms) => {
             let clock = who.form("clock", "clocks");
             format!("The {clock} of {all} {is} stepped {}", step(by_ms))
@@ -194,22 +205,13 @@ fn describe(kinds: &[FaultKind], masters: usize) -> String {
             format!("{all} {is} partitioned from the rest for {}", span(length))
         }
         FaultKind::Strand(_, _, by) => {
-            let (clients, masters) = (who.clients(), who.masters());
             let then = match by < FOREVER {
                 true => format!("are delayed by {}", span(by)),
                 false => "are lost".to_owned(),
             };
-            format!(
-                "The connection between {clients} and {masters} breaks, and in-flight requests {then}"
-            )
+            format!("{}, and in-flight requests {then}", who.broken_connection())
         }
-        FaultKind::Break(..) => {
-            format!(
-                "The connection between {} and {} breaks",
-                who.clients(),
-                who.masters()
-            )
-        }
+        FaultKind::Break(..) => who.broken_connection(),
         FaultKind::DelayWrites(_, by) => {
             format!(
                 "Writes from {all} to the account are delayed by {}",
@@ -302,7 +304,11 @@ pub(super) fn recovery(plan: &Plan, kinds: &[FaultKind]) -> String {
             who.masters()
         ),
         FaultKind::Part { .. } => "The partition ends".to_owned(),
-        FaultKind::Failover(..) | FaultKind::ReplicaReturns(_) | FaultKind::SetClock(..) => {
+        FaultKind::Failover(..)
+        | FaultKind::ReplicaReturns(_)
+        | FaultKind::Flush(_)
+        | FaultKind::Evict(_)
+        | FaultKind::SetClock(..) => {
             format!("{all} {has} recovered")
         }
     }
@@ -330,6 +336,8 @@ pub fn label(kinds: &[FaultKind], seen_by: Who) -> String {
         }
         Some(FaultKind::Failover(..)) => "failover to a lagging replica".to_owned(),
         Some(FaultKind::ReplicaReturns(_)) => "replica returns".to_owned(),
+        Some(FaultKind::Flush(_)) => "flushed".to_owned(),
+        Some(FaultKind::Evict(_)) => "eviction".to_owned(),
         Some(FaultKind::SetClock(_, by_ms)) => format!("clock stepped {}", step(*by_ms)),
         Some(FaultKind::Full(..)) => "out of memory".to_owned(),
         Some(FaultKind::Cut { way, .. }) => match (way, matches!(seen_by, Who::Client(_))) {

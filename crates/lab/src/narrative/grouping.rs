@@ -35,6 +35,8 @@ pub(super) enum Topic {
     Charge(TokenId),
     /// A check of which masters may vote.
     Admission(u8),
+    /// A holder looks for its keys, because a marker has changed.
+    Inspection(TokenId),
     /// Lost fencing counters are restored, or the masters are asked about permits or a period.
     Restoring(u8),
     /// A rollback that a master could not execute, so that the key stays.
@@ -192,6 +194,7 @@ impl Bundler<'_> {
         let token = message.token;
         match message.kind {
             RequestKind::Admit => self.recent(Topic::Admission(token.client), at),
+            RequestKind::Inspect => self.recent(Topic::Inspection(token), at),
             RequestKind::Count => self.recent(Topic::Restoring(token.client), at),
             // Attempt zero marks a request that belongs to no attempt.
             RequestKind::Spread if token.attempt == 0 => {

@@ -46,6 +46,7 @@ impl Narrator<'_> {
                 self.work(bundle, token)
             }
             Topic::Admission(of) => self.admission(bundle, of),
+            Topic::Inspection(token) => self.inspection(bundle, token),
             Topic::Restoring(of) => {
                 let does = match (self.plan.model.period, self.plan.model.permits) {
                     (Some(_), _) => "asks the masters about the period",

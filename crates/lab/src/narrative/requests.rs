@@ -20,8 +20,12 @@ enum Vote {
     GrantedToCrashed(u8),
     /// Granted by a master whose fencing counter has not been restored.
     Uncounted,
+    /// Granted by a master that has lost the marker by which it was admitted.
+    Unmarked,
     /// Denied, with the key's owner if known.
     Denied(Option<u8>),
+    /// Denied, because the master's ledger lists this client.
+    Listed(u8),
     Full,
     Silent,
 }
@@ -65,7 +69,7 @@ impl Narrator<'_> {
             + &self.unconfirmed(bundle, RequestKind::Set)
             + &self.choice_of_token(bundle, token);
 
-        let has_grant = votes.iter().any(|(vote, _)| *vote <= Vote::Uncounted);
+        let has_grant = votes.iter().any(|(vote, _)| *vote <= Vote::Unmarked);
         let had_quorum = !self.deciding_grants(bundle, token).is_empty()
             || self.exchanges(bundle, RequestKind::Raise).next().is_some();
         let why = match self.outcome(bundle) {
@@ -167,9 +171,13 @@ impl Narrator<'_> {
                 Some((_, Effect::Yes)) if has_crashed && exchange.heard.is_none() => {
                     Vote::GrantedToCrashed(token.client)
                 }
-                Some((_, Effect::Yes)) => Vote::GrantedLate,
+                Some((_, Effect::Unmarked)) if heard => Vote::Unmarked,
+                Some((_, Effect::Yes | Effect::Unmarked)) => Vote::GrantedLate,
                 Some((_, Effect::Full)) if heard => Vote::Full,
-                Some(_) if heard => Vote::Denied(exchange.holder.map(|holder| holder.client)),
+                Some(_) if heard => match exchange.listed {
+                    Some(listed) => Vote::Listed(listed.client),
+                    None => Vote::Denied(exchange.holder.map(|holder| holder.client)),
+                },
                 Some(_) | None => Vote::Silent,
             }
         };
@@ -286,6 +294,22 @@ fn result(narrator: &Narrator<'_>, votes: &ByResult<Vote>) -> String {
             }
             Vote::Uncounted => {
                 format!("{who} grant{s} it, but cannot vote until the fencing counter is restored")
+            }
+            Vote::Unmarked => {
+                let marker = if one {
+                    "its marker has"
+                } else {
+                    "their markers have"
+                };
+                format!("{who} grant{s} it, but cannot vote, since {marker} changed")
+            }
+            Vote::Listed(holder) => {
+                let lists = if one {
+                    "its ledger lists"
+                } else {
+                    "their ledgers list"
+                };
+                format!("{who} refuse{s}, since {lists} {}", client(*holder))
             }
             Vote::Denied(Some(holder)) if is_all => format!("held by {}", client(*holder)),
             Vote::Denied(Some(holder)) => format!("{who} {has} granted it to {}", client(*holder)),

@@ -240,6 +240,7 @@ fn sends(kind: RequestKind) -> &'static str {
         RequestKind::Raise | RequestKind::Spread => "stores a fencing token",
         RequestKind::Count => "reads fencing counters",
         RequestKind::Admit => "checks which masters may vote",
+        RequestKind::Inspect => "looks for its key",
         RequestKind::Listen => "waits for a release",
     }
 }

@@ -210,6 +210,8 @@ pub(super) fn fault_intervals(plan: &Plan, history: &History) -> Vec<FaultInterv
                     Some(
                         FaultKind::Failover(..)
                             | FaultKind::ReplicaReturns(_)
+                            | FaultKind::Flush(_)
+                            | FaultKind::Evict(_)
                             | FaultKind::SetClock(..)
                             | FaultKind::Break(..)
                     ) | None

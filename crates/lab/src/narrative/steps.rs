@@ -158,7 +158,10 @@ fn groups<'b>(
         let unmarked = next.map_or(rest, |next| &bundles[done..*next]);
         let (count, sentence, aside) = match reported.repeated(narrator, unmarked) {
             Some((count, sentence)) => (count, Sentence::read(&sentence), true),
-            None => (1, narrator.sentence(first), is_aside(first.topic)),
+            None => {
+                let is_minor = is_aside(first.topic) && !narrator.is_objection(first);
+                (1, narrator.sentence(first), is_minor)
+            }
         };
         let group = &rest[..count];
         group
@@ -182,6 +185,7 @@ fn is_aside(topic: Topic) -> bool {
         | Topic::Late(_)
         | Topic::Check(_)
         | Topic::Charge(_)
+        | Topic::Inspection(_)
         | Topic::FailedRollback(_)
         | Topic::Standing(_)
         | Topic::Fault
@@ -202,6 +206,7 @@ fn who(narrator: &Narrator<'_>, bundle: &Bundle) -> Who {
         | Topic::Look(token)
         | Topic::Check(token)
         | Topic::Charge(token)
+        | Topic::Inspection(token)
         | Topic::FailedRollback(token)
         | Topic::Expiry(token) => Who::Client(token.client),
         Topic::Late(client)

@@ -319,12 +319,12 @@ impl Narrator<'_> {
     }
 }
 
-/// Explains why emptied masters were not quarantined, if a client took them for new in `events`.
+/// Explains why emptied masters were not quarantined, if a roll call admitted them in `events`.
 pub(crate) fn skipped_quarantine(events: &[Event]) -> Option<String> {
     let a = client(events.iter().find_map(Event::misled_client)?);
     Some(format!(
-        "No client objected to the roll call of the emptied masters, so {a} took them for a new \
-         deployment"
+        "No client objected to the roll call of the emptied masters, so {a} let them vote \
+         without a quarantine"
     ))
 }
 

@@ -12,7 +12,7 @@ use crate::narrative::{
     drifting_clocks, exact, is_alike, label, moment, rate, targets_of,
 };
 use crate::plan::{FaultKind, LockStrategy, Plan};
-use crate::simulator::Annotations;
+use crate::simulator::{Annotations, Listing};
 use crate::time::Time;
 use std::collections::BTreeMap;
 
@@ -83,6 +83,7 @@ pub(super) struct Drawing<'a> {
     pub(super) history: &'a History,
     pub(super) narrative: &'a Narrative,
     pub(super) quarantines: &'a [Quarantine],
+    pub(super) roll_calls: &'a [Quarantine],
     pub(super) annotations: &'a Annotations,
     pub(super) scale: &'a Scale,
     pub(super) reveal: &'a Reveal<'a>,
@@ -265,6 +266,22 @@ impl Drawing<'_> {
         bar
     }
 
+    fn listing_bar(&self, listing: &Listing) -> Bar {
+        let (who, holder) = (
+            Who::Master(listing.master),
+            Who::Client(listing.holder.client),
+        );
+        let mut bar = self.bar(listing.from, listing.until, "key listed", holder);
+        bar.top = GAP + DOTS;
+        bar.text = format!("ledger lists {holder}");
+        bar.tooltip = format!(
+            "Only the ledger of {who} lists {holder} from {}",
+            exact(listing.from)
+        );
+        bar.ending = Some(self.ending(listing.until));
+        bar
+    }
+
     fn master(&self, master: u8) -> Vec<Bar> {
         let who = Who::Master(master);
         let keys = self
@@ -274,6 +291,10 @@ impl Drawing<'_> {
             .filter(|key| key.master == master);
         let mut bars = keys.map(|key| self.key_bar(key)).collect();
         self.thin(&mut bars);
+
+        let listings = self.annotations.listings.iter();
+        let listings = listings.filter(|listing| listing.master == master);
+        bars.extend(listings.map(|listing| self.listing_bar(listing)));
 
         let mut counters = self.counters(master, GAP + DOTS + KEY);
         self.thin(&mut counters);
@@ -370,10 +391,10 @@ impl Drawing<'_> {
         bar
     }
 
-    fn quarantine_bar(&self, quarantine: &Quarantine) -> Bar {
+    fn quarantine_bar(&self, quarantine: &Quarantine, label: &str) -> Bar {
         let who = Who::Master(quarantine.master);
         let mut bar = self.bar(quarantine.from, quarantine.until, "trouble quarantine", who);
-        bar.text = "quarantine: no vote".to_owned();
+        bar.text = label.to_owned();
         bar.tooltip = format!("{who} may not vote from {}", exact(quarantine.from));
         bar.step = self.reveal.event(quarantine.event);
         bar.appears = bar.step;
@@ -417,9 +438,14 @@ impl Drawing<'_> {
         let faults = self.fault_groups(concerns).into_iter();
         let faults = faults.map(|(interval, kinds)| self.fault_bar(interval, &kinds, who));
 
-        let quarantines = self.quarantines.iter();
-        let quarantines = quarantines.filter(|quarantine| Who::Master(quarantine.master) == who);
-        let quarantines = quarantines.map(|quarantine| self.quarantine_bar(quarantine));
+        let roll_calls = self.roll_calls.iter().map(|one| (one, "roll call"));
+        let quarantines = roll_calls.chain(
+            self.quarantines
+                .iter()
+                .map(|one| (one, "quarantine: no vote")),
+        );
+        let quarantines = quarantines.filter(|(one, _)| Who::Master(one.master) == who);
+        let quarantines = quarantines.map(|(one, label)| self.quarantine_bar(one, label));
 
         let lowest = bars.iter().map(|bar| bar.top + height_of(bar.kind)).max();
         let lowest = lowest.unwrap_or(GAP + MAIN) + 1;
@@ -511,7 +537,11 @@ impl Drawing<'_> {
 fn vote(exchange: &Exchange, effect: Effect) -> &'static str {
     match (exchange.message.kind, effect) {
         (
-            RequestKind::Admit | RequestKind::Listen | RequestKind::Count | RequestKind::Spread,
+            RequestKind::Admit
+            | RequestKind::Inspect
+            | RequestKind::Listen
+            | RequestKind::Count
+            | RequestKind::Spread,
             _,
         ) => "dot quiet",
         (RequestKind::Raise, Effect::Yes) => "raise",
@@ -523,7 +553,7 @@ fn vote(exchange: &Exchange, effect: Effect) -> &'static str {
 
 fn height_of(kind: &str) -> u64 {
     match kind {
-        "trouble" | "trouble quarantine" | "key" | "check" => FAULT,
+        "trouble" | "trouble quarantine" | "key" | "key listed" | "check" => FAULT,
         "counter" => COUNTER,
         "raise" => DOTS,
         _ if kind.starts_with("dot") => DOTS,

@@ -5,7 +5,7 @@ use super::drawing::{Arrow, Lane};
 use std::collections::BTreeSet;
 
 /// Each item's CSS classes and meaning.
-const ITEMS: [(&str, &str); 22] = [
+const ITEMS: [(&str, &str); 23] = [
     ("wins", "attempt"),
     ("tries", "failed attempt"),
     ("holds", "relies on the lock"),
@@ -13,9 +13,10 @@ const ITEMS: [(&str, &str); 22] = [
     ("pays reads", "read"),
     ("pays", "write"),
     ("key", "stored key"),
+    ("key listed", "evicted key that the ledger lists"),
     ("counter", "fencing counter (→: raised)"),
     ("dot yes", "request succeeds"),
-    ("dot no", "request is refused"),
+    ("dot no", "request is refused, or does not count"),
     ("raise", "second round raises the counter"),
     ("dot quiet", "bookkeeping request"),
     ("dot wrong", "request changes another's key"),
@@ -23,7 +24,7 @@ const ITEMS: [(&str, &str); 22] = [
     ("reply", "reply"),
     ("trouble", "fault"),
     ("trouble link", "faulty link to an active client"),
-    ("trouble quarantine", "quarantine"),
+    ("trouble quarantine", "quarantine or roll call"),
     ("mark breaks", "violation"),
     ("mark", "conflicting step"),
     ("mark both", "two holders"),

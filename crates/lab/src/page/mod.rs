@@ -20,6 +20,7 @@ use crate::claims::{Claim, Findings, Verdict};
 use crate::history::History;
 use crate::narrative::{
     Narrative, Part, Sentence, Step, Summary, Who, annotations, moment, narrate_with, quarantines,
+    roll_calls,
 };
 use crate::plan::{LockModel, Plan};
 use crate::time::Time;
@@ -131,6 +132,7 @@ pub fn page(of: &PageOf<'_>) -> String {
         history: of.history,
         narrative: &narrative,
         quarantines: &quarantines(of.history, &annotations.admissions),
+        roll_calls: &roll_calls(of.history, &annotations.admissions),
         annotations: &annotations,
         scale: &scale,
         reveal: &reveal,

@@ -47,15 +47,16 @@ impl Trigger {
             (Self::Checks(client), EventKind::Checks(token))
             | (Self::Wins(client), EventKind::Wins(token))
             | (Self::Loses(client), EventKind::Lost(token, _)) => (client, token, Duration::ZERO),
-            (Self::Granted(client, count), EventKind::Done(last, Effect::Yes))
-                if last.token.client == client && last.kind == RequestKind::Set =>
-            {
+            (
+                Self::Granted(client, count),
+                EventKind::Done(last, Effect::Yes | Effect::Unmarked),
+            ) if last.token.client == client && last.kind == RequestKind::Set => {
                 let attempt = events
                     .iter()
                     .rev()
                     .take_while(|event| event.what != EventKind::Tries(last.token));
                 let grants = attempt.filter(|event| {
-                    matches!(event.what, EventKind::Done(message, Effect::Yes)
+                    matches!(event.what, EventKind::Done(message, Effect::Yes | Effect::Unmarked)
                         if message.token == last.token && message.kind == RequestKind::Set)
                 });
                 return (grants.count() >= count.into()).then_some(Duration::ZERO);
@@ -99,6 +100,12 @@ pub enum FaultKind {
     Failover(u8, Duration),
     /// The third node of a replicated group follows this node again, which was its first primary.
     ReplicaReturns(u8),
+    /// A master loses all its data to `FLUSHALL`, and keeps its connections.
+    Flush(u8),
+    /// A master evicts the lock's key, and keeps its connections.
+    ///
+    /// It has a `volatile-*` policy throughout the run, so it keeps the keys without an expiry.
+    Evict(u8),
     /// A master's wall clock is stepped by this many milliseconds.
     SetClock(u8, i64),
     /// A master's memory is full.
@@ -152,6 +159,8 @@ impl FaultKind {
             Self::Crash(_)
             | Self::Failover(..)
             | Self::ReplicaReturns(_)
+            | Self::Flush(_)
+            | Self::Evict(_)
             | Self::SetClock(..)
             | Self::Break(..)
             | Self::DelayWrites(..) => Duration::ZERO,

@@ -43,6 +43,12 @@ impl Plan {
         self.model.without = rule;
         self
     }
+
+    /// Whether this master's policy lets it evict keys.
+    pub(crate) fn can_evict(&self, master: u8) -> bool {
+        let mut faults = self.faults.iter();
+        faults.any(|fault| fault.kind == FaultKind::Evict(master))
+    }
 }
 
 /// The masters, the network and the resource.

@@ -6,6 +6,7 @@
 use super::client::RESOURCE;
 use super::clock::Timestamp;
 use crate::history::{Effect, RequestKind};
+use quorumlock::quorum::MARKER_KEY;
 use quorumlock_masters::{Exchange, Relay, Reply, Request};
 use std::time::Duration;
 
@@ -36,13 +37,18 @@ pub(super) struct LockRequest {
 /// The lock requests that passed through a relay, in order.
 pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Captured> {
     let began = Timestamp::now().minus(relay.elapsed());
-    let capture = |Exchange { request, answer }: Exchange| {
-        let decoded = decode(&request)?;
+    let all = Vec::from_iter(relay.exchanges().into_iter().flat_map(unbatch));
+
+    let capture = |(index, Exchange { request, answer }): (usize, &Exchange)| {
+        let decoded = decode(request)?;
         let done = answer.as_ref().and_then(|answer| {
-            let effect = effect_of(&decoded, &answer.reply)?;
+            let effect = match (decoded.kind, effect_of(&decoded, &answer.reply)?) {
+                (RequestKind::Set, Effect::Yes) if fails_check(&all[index..]) => Effect::Unmarked,
+                (_, effect) => effect,
+            };
             Some((began.plus(answer.at), effect))
         });
-        let heard = answer.and_then(|answer| answer.passed_on);
+        let heard = answer.as_ref().and_then(|answer| answer.passed_on);
         Some(Captured {
             client,
             master,
@@ -52,12 +58,28 @@ pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Captured> 
             heard: heard.map(|heard| began.plus(heard)),
         })
     };
-    relay
-        .exchanges()
-        .into_iter()
-        .flat_map(unbatch)
-        .filter_map(capture)
-        .collect()
+    all.iter().enumerate().filter_map(capture).collect()
+}
+
+/// Whether the read of the marker that follows the first of these exchanges finds no member.
+fn fails_check(exchanges: &[Exchange]) -> bool {
+    let [grant, next, ..] = exchanges else {
+        return false;
+    };
+    let is_check = next.request.connection == grant.request.connection
+        && next.request.name() == "GET"
+        && next.request.mentions(MARKER_KEY);
+
+    let is_member = |reply: &Reply| {
+        reply
+            .as_bytes()
+            .is_some_and(|text| text.starts_with(b"member"))
+    };
+    is_check
+        && next
+            .answer
+            .as_ref()
+            .is_some_and(|answer| !is_member(&answer.reply))
 }
 
 /// Splits a batch of calls of one script into one exchange per call.
@@ -128,7 +150,7 @@ fn decode(request: &Request) -> Option<LockRequest> {
         "EVAL" => {
             // EVAL script numkeys key… token ttl
             let arguments = 3 + word(2)?.parse::<usize>().ok()?;
-            let kind = match word(3)? == quorumlock::quorum::MARKER_KEY {
+            let kind = match word(3)? == MARKER_KEY {
                 true => RequestKind::Admit,
                 false => script_kind(&word(1)?)?,
             };
@@ -153,6 +175,8 @@ fn script_kind(text: &str) -> Option<RequestKind> {
             has("'INCR'") || has("THE FENCING COUNTER"),
             RequestKind::Set,
         ),
+        // An acquisition that keeps the ledger.
+        (has("'NX'") && has("'HGET'"), RequestKind::Set),
         (has("'PEXPIRE'"), RequestKind::Extend),
         (has("'DEL'"), RequestKind::Release),
         // It compares the owner token, but neither extends nor deletes.

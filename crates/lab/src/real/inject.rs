@@ -1,9 +1,9 @@
-//! Fault injection on the testbed: signals, restarts, clock steps and relay rules.
+//! Fault injection on the testbed: signals, restarts, lost keys, clock steps and relay rules.
 
 use super::RunError;
 use super::clock::Timestamp;
 use super::protocol::Reply;
-use super::testbed::{KeyLookup, Testbed};
+use super::testbed::{KeyLookup, MEMORY_LIMIT, Testbed};
 use crate::plan::{Direction, Fault, FaultKind, LockStrategy};
 use quorumlock_masters::{Close, Relay, Rule, Shift};
 use std::time::Duration;
@@ -15,6 +15,8 @@ pub(super) fn can_inject(kind: FaultKind) -> bool {
         | FaultKind::Block(..)
         | FaultKind::Crash(_)
         | FaultKind::Restart(..)
+        | FaultKind::Flush(_)
+        | FaultKind::Evict(_)
         | FaultKind::SetClock(..)
         | FaultKind::Cut { .. }
         | FaultKind::Part { .. }
@@ -52,6 +54,14 @@ impl Testbed {
                 FaultKind::Restart(master, _) => {
                     self.take_down(master);
                     down.push(master);
+                }
+                FaultKind::Flush(master) => {
+                    self.command(master, &["FLUSHALL"])?;
+                    self.note_key(at, master);
+                }
+                FaultKind::Evict(master) => {
+                    self.evict(master)?;
+                    self.note_key(at, master);
                 }
                 FaultKind::SetClock(master, by_ms) => {
                     let shift = &mut self.shifts[usize::from(master)];
@@ -139,6 +149,20 @@ impl Testbed {
     pub(super) fn restart(&mut self, faults: &[u8]) -> Result<(), RunError> {
         self.inject(faults)?;
         self.clear_faults(faults)
+    }
+
+    /// Lowers a master's memory limit until it has evicted the lock's key.
+    fn evict(&self, master: u8) -> Result<(), RunError> {
+        self.command(master, &["CONFIG", "SET", "maxmemory", "1"])?;
+        self.wait_for("an eviction", |testbed| testbed.look_up(master).is_none())?;
+        self.command(master, &["CONFIG", "SET", "maxmemory", MEMORY_LIMIT])
+    }
+
+    fn command(&self, master: u8, words: &[&str]) -> Result<(), RunError> {
+        let reply = self.masters[usize::from(master)].command(words);
+        reply
+            .map(drop)
+            .map_err(|error| RunError::new(error.to_string()))
     }
 
     /// Kills a master and closes all client connections to it before returning.

@@ -112,6 +112,8 @@ fn with_duration(kind: FaultKind, span: Duration) -> FaultKind {
         | FaultKind::Crash(_)
         | FaultKind::Failover(..)
         | FaultKind::ReplicaReturns(_)
+        | FaultKind::Flush(_)
+        | FaultKind::Evict(_)
         | FaultKind::SetClock(..)
         | FaultKind::Full(..)
         | FaultKind::Break(..) => kind,

@@ -140,6 +140,7 @@ impl Script {
         let mut plan = scenario.plan();
         plan.model = LockModel {
             is_real: true,
+            plain: plan.model.plain,
             ..LockModel::default()
         };
         plan.setting.ttl = self.ttl;

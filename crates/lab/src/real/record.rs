@@ -259,8 +259,10 @@ impl Record<'_> {
 
     /// Converts a captured request to a history message.
     fn message(&self, captured: &Captured) -> Option<Message> {
-        let is_naive = self.testbed.plan.clients[usize::from(captured.client)].recipe
-            != LockStrategy::Quorumlock;
+        let plan = &self.testbed.plan;
+        let is_naive = plan.clients[usize::from(captured.client)].recipe
+            != LockStrategy::Quorumlock
+            && !plan.model.is_plain(captured.client);
         let token = match &captured.request.token {
             Some(token) => self.tokens.id(token)?,
             None if captured.request.kind == RequestKind::Admit => TokenId {

@@ -8,6 +8,7 @@
 //! must expire, its TTL is [`SHORT`], which leaves at least a second for the preceding steps.
 
 mod debate;
+mod lost_keys;
 mod network;
 mod payment;
 mod servers;
@@ -51,6 +52,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Script> {
         payment::SCRIPTS,
         debate::SCRIPTS,
         servers::SCRIPTS,
+        lost_keys::SCRIPTS,
         network::SCRIPTS,
     ];
     all.into_iter().flatten()

@@ -30,6 +30,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval for polling the relays' logs.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The `maxmemory` of a master that can evict. Only a fault makes it too low.
+pub(super) const MEMORY_LIMIT: &str = "64mb";
+
 /// The processes and state of one running scenario.
 ///
 /// Clients are declared before servers, so that they are dropped first.
@@ -280,6 +283,14 @@ fn server(plan: &Plan, master: usize) -> ServerBuilder {
     let mut server = Server::builder();
     if plan.faults.iter().any(|fault| steps_clock(fault.kind)) {
         server = server.shifted_clock();
+    }
+    if u8::try_from(master).is_ok_and(|master| plan.can_evict(master)) {
+        server = server.args([
+            "--maxmemory",
+            MEMORY_LIMIT,
+            "--maxmemory-policy",
+            "volatile-lru",
+        ]);
     }
     if plan.setting.persistence == Persistence::Always {
         server = server.persistent().args(["--appendfsync", "always"]);

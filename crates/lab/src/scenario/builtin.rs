@@ -69,6 +69,13 @@ embed! {
         "stale-primary-confirmed",
         "replica-returns",
     ]
+    "Flushes and evictions": [
+        "flush",
+        "flush-roll-call",
+        "flush-frozen-holder",
+        "eviction",
+        "eviction-ledger",
+    ]
     "Clocks": [
         "clock-forward",
         "clock-forward-one",

@@ -171,6 +171,8 @@ pub(super) fn span_of(kind: &mut FaultKind) -> Option<&mut Duration> {
         | FaultKind::Part { span, .. } => Some(span),
         FaultKind::Crash(_)
         | FaultKind::ReplicaReturns(_)
+        | FaultKind::Flush(_)
+        | FaultKind::Evict(_)
         | FaultKind::SetClock(..)
         | FaultKind::Break(..) => None,
     }
@@ -210,6 +212,8 @@ fn drop_client(plan: &mut Plan, gone: usize) {
             FaultKind::Restart(..)
             | FaultKind::Failover(..)
             | FaultKind::ReplicaReturns(_)
+            | FaultKind::Flush(_)
+            | FaultKind::Evict(_)
             | FaultKind::SetClock(..)
             | FaultKind::Full(..) => {}
         }

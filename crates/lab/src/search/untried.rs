@@ -11,6 +11,8 @@ const UNFENCED_PAUSES: &str = "pauses without fencing";
 const CLOCK_JUMPS: &str = "clock jumps";
 const DELAYED_WRITES: &str = "delayed writes";
 const FAILOVERS: &str = "failovers";
+const FLUSHES: &str = "flushes";
+const EVICTIONS: &str = "evictions";
 const FREEZES: &str = "frozen hosts";
 const FULL_MEMORY: &str = "full memory";
 
@@ -35,6 +37,8 @@ pub fn not_tried(plans: impl IntoIterator<Item = Plan>) -> Vec<&'static str> {
                 FaultKind::SetClock(..) => &[CLOCK_JUMPS],
                 FaultKind::DelayWrites(..) => &[DELAYED_WRITES],
                 FaultKind::Failover(..) | FaultKind::ReplicaReturns(_) => &[FAILOVERS],
+                FaultKind::Flush(_) => &[FLUSHES],
+                FaultKind::Evict(_) => &[EVICTIONS],
                 FaultKind::Freeze(..) => &[FREEZES],
                 FaultKind::Full(..) => &[FULL_MEMORY],
                 // The watchdog may keep running, so this is no test of a pause.
@@ -56,6 +60,8 @@ pub fn not_tried(plans: impl IntoIterator<Item = Plan>) -> Vec<&'static str> {
         FAILOVERS,
         FREEZES,
         FULL_MEMORY,
+        FLUSHES,
+        EVICTIONS,
     ];
     all.into_iter()
         .filter(|name| !tried.contains(name))

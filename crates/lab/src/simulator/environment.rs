@@ -12,6 +12,7 @@ use crate::history::{Effect, Event, EventKind, Message, TokenId};
 use crate::plan::{LockModel, MAX_MASTERS, Plan, Setting};
 use crate::rng::SeededRng;
 use crate::time::{Time, nanos};
+use quorumlock::quorum::Marker;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -187,6 +188,31 @@ impl Environment {
             Scheduled::Request(connection, process, call, command, sent),
         );
         true
+    }
+
+    /// Sends a holder's routine read of a marker. It has no events, since one for each second of a
+    /// hold would bury a trace. It draws no delay either, and so changes nothing unless it finds something.
+    pub(crate) fn read_marker(&mut self, client: u8, slot: usize) {
+        let link = *self.link(client, slot);
+        if link.is_up {
+            let at = self.now.plus(self.least_delay).max(link.requests_from);
+            let connection = connection_id(client, slot, link.epoch);
+            self.at(at, Scheduled::MarkerRead(connection, link.process));
+        }
+    }
+
+    /// Schedules the reply to [`read_marker`](Self::read_marker).
+    pub(crate) fn show_marker(
+        &mut self,
+        connection: ConnectionId,
+        marker: Option<Marker>,
+        slow_by: Duration,
+    ) {
+        let earliest = self
+            .link(connection.client, connection.slot.into())
+            .answers_from;
+        let at = self.now.plus(self.least_delay + slow_by).max(earliest);
+        self.at(at, Scheduled::MarkerSeen(connection, Box::new(marker)));
     }
 
     /// Records a request's execution and schedules its reply, with `slow_by` extra latency.

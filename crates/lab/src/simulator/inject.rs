@@ -1,6 +1,7 @@
 //! Fault triggers and fault injection in the simulator.
 
 use super::World;
+use super::master::Master;
 use super::message::Scheduled;
 use crate::history::EventKind;
 use crate::plan::{Direction, FaultKind, LockStrategy, Trigger};
@@ -71,15 +72,13 @@ impl<R: Rules> World<'_, R> {
             }
             FaultKind::Crash(client) => self.clients[usize::from(client)].is_alive = false,
             FaultKind::Restart(master, _) => {
-                let server = &mut self.masters[usize::from(master)];
-                let counter = server.counter();
-                server.crash(now);
-                self.env.note_counter(master, counter, server.counter());
+                self.lose_data(master, Master::crash);
                 self.sever_all(master);
-                self.note_key(master, None);
             }
             FaultKind::Failover(master, lag) => self.fail_over(master, lag),
             FaultKind::ReplicaReturns(master) => self.followed = Some(master),
+            FaultKind::Flush(master) => self.lose_data(master, Master::flush),
+            FaultKind::Evict(master) => self.lose_data(master, Master::evict),
             FaultKind::SetClock(master, by_ms) => {
                 let server = &mut self.masters[usize::from(master)];
                 server.clock.step(now, by_ms);
@@ -119,9 +118,21 @@ impl<R: Rules> World<'_, R> {
             }
             FaultKind::DelayWrites(client, by) => self.env.slow_writes[usize::from(client)] = by,
         }
+        self.note_listings();
         if until > now {
             self.env.at(until, Scheduled::FaultEnd(fault));
         }
+    }
+
+    /// Lets a master lose data, and records what remains of its key and its counter.
+    fn lose_data(&mut self, master: u8, lose: fn(&mut Master, Time)) {
+        let server = &mut self.masters[usize::from(master)];
+        let counter = server.counter();
+        lose(server, self.env.now);
+
+        self.env.note_counter(master, counter, server.counter());
+        let key = server.memory.key.filter(|_| server.is_up);
+        self.note_key(master, key);
     }
 
     fn fail_over(&mut self, master: u8, lag: Duration) {

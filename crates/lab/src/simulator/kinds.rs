@@ -104,7 +104,8 @@ impl Kinds {
                 Reply::Done
             }
             Command::Delete { .. } if list.leave(&token) => Reply::Done,
-            Command::Extend { .. } | Command::Delete { .. } => {
+            Command::Inspect if is_listed => Reply::Done,
+            Command::Extend { .. } | Command::Delete { .. } | Command::Inspect => {
                 conflict.map_or(Reply::Missing, |_| Reply::Foreign)
             }
             Command::Query(query) => Reply::Found(Box::new(self.query(&mut data, query, server))),

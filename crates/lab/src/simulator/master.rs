@@ -1,7 +1,8 @@
 //! A simulated master, with wall-clock key expiry and persistence.
 //!
 //! Scripts for counters and markers use the library's own models ([`Stored`],
-//! [`MarkerEditor`]). The basic lock commands are modelled here.
+//! [`MarkerEditor`]). The basic lock commands are modelled here, and so is the ledger, as in
+//! the library's `ledger.lua`.
 
 use super::kinds::{Kinds, Server};
 use super::message::{Command, MarkerRequest, Reply};
@@ -24,6 +25,8 @@ pub(crate) struct Memory {
     /// The version of its data in [`Kinds`].
     kinds: usize,
     pub(crate) key: Option<Key>,
+    /// The lock's entry in the ledger, which cannot be evicted.
+    entry: Option<Key>,
     counter: Option<Fence>,
     /// The admission marker, by which clients detect a restart or failover.
     marker: Option<Marker>,
@@ -67,6 +70,8 @@ pub(crate) struct Master {
     promoted: bool,
     /// Whether any of its processes was admitted. No client can read this.
     was_member: bool,
+    /// Whether the statistics of this process show a flush.
+    was_flushed: bool,
     pub(crate) full_until: Time,
     /// Whether the compare-and-delete script is cached for EVALSHA.
     has_script: bool,
@@ -94,6 +99,7 @@ impl Master {
             started: (reading_ns - nanos(setting.age)) / 1_000_000,
             promoted: false,
             was_member: !setting.is_new,
+            was_flushed: false,
             full_until: Time::ZERO,
             has_script: false,
             listeners: Vec::new(),
@@ -120,12 +126,16 @@ impl Master {
         &mut self,
         token: TokenId,
         command: &Command,
+        keeps_ledger: bool,
         now: Time,
     ) -> (Reply, Effect) {
         self.expire(now);
         self.save(now);
         let before = self.memory;
-        let (reply, effect) = self.execute::<R>(token, command, now);
+        let (reply, effect) = match keeps_ledger {
+            true => self.execute_with_ledger::<R>(token, command, now),
+            false => self.execute::<R>(token, command, now),
+        };
         if now < self.full_until && self.has_written(command, &before) {
             self.memory = before;
             return (Reply::Full, Effect::Full);
@@ -173,6 +183,51 @@ impl Master {
             || (counter, marker) != (before.counter, before.marker)
     }
 
+    /// Like [`execute`](Self::execute), but another holder's entry denies the lock, and the
+    /// attempt's own follows its key.
+    fn execute_with_ledger<R: Rules>(
+        &mut self,
+        token: TokenId,
+        command: &Command,
+        now: Time,
+    ) -> (Reply, Effect) {
+        let is_own = |entry: &Key| is_same::<R>(entry.holder, token);
+        if let (Command::Set { .. }, Some(entry)) = (command, self.memory.entry)
+            && !is_own(&entry)
+        {
+            return self.denial(entry, now);
+        }
+
+        let (reply, effect) = self.execute::<R>(token, command, now);
+        match (command, &reply) {
+            (Command::Set { .. }, Reply::Granted(_)) | (Command::Extend { .. }, Reply::Done) => {
+                self.memory.entry = self.memory.key;
+            }
+            (_, Reply::NoScript) => {}
+            // A delete ends the entry even if the key was evicted.
+            (Command::Delete { .. } | Command::DeleteByHash, _) => {
+                self.memory.entry.take_if(|entry| is_own(entry));
+            }
+            _ => {}
+        }
+        (reply, effect)
+    }
+
+    fn denial(&self, key: Key, now: Time) -> (Reply, Effect) {
+        let holder = self.left(key, now).map(|left| (key.holder, left));
+        (Reply::Denied(holder), Effect::Foreign)
+    }
+
+    /// The holder that only the ledger lists, and the expiry of that entry.
+    pub(crate) fn listing(&self) -> Option<(TokenId, Time)> {
+        let entry = self.memory.entry.filter(|_| self.memory.key.is_none())?;
+        Some((entry.holder, self.expires_at(entry)))
+    }
+
+    pub(crate) fn marker(&self) -> Option<Marker> {
+        self.memory.marker
+    }
+
     fn execute<R: Rules>(
         &mut self,
         token: TokenId,
@@ -205,6 +260,11 @@ impl Master {
                 Effect::Yes,
             ),
             Command::Admit(request) => self.admit::<R>(request, now),
+            Command::Inspect => match self.memory.key {
+                Some(key) if is_same::<R>(key.holder, token) => (Reply::Done, Effect::Yes),
+                Some(_) => (Reply::Foreign, Effect::Foreign),
+                None => (Reply::Missing, Effect::Missing),
+            },
             Command::Query(_) => unreachable!("only the other kinds of lock send queries"),
             Command::Listen => (Reply::Listening, Effect::Yes),
         }
@@ -218,11 +278,7 @@ impl Master {
         now: Time,
     ) -> (Reply, Effect) {
         if let Some(key) = self.memory.key {
-            let left = self.left(key, now);
-            return (
-                Reply::Denied(left.map(|left| (key.holder, left))),
-                Effect::Foreign,
-            );
+            return self.denial(key, now);
         }
         let mut counter = None;
         if counts {
@@ -315,7 +371,9 @@ impl Master {
         let (order, stored) = (request.order, self.memory.marker);
         let mut seen = Observation::new(server, stored);
         seen.is_declared_new = self.memory.is_declared_new;
-        let marker = if request.witnessed.is_some() || order.write == Write::Claim {
+        seen.has_lost_lock = request.has_lost_lock;
+        let has_evidence = request.witnessed.is_some() || self.was_flushed;
+        let marker = if has_evidence || order.write == Write::Claim {
             let editor = MarkerEditor::<R::Admission>::new(request.config, None);
             editor
                 .edit(0, order, &seen, &[request.witnessed])
@@ -371,6 +429,22 @@ impl Master {
         }
     }
 
+    /// Executes `FLUSHALL`, which leaves the process, its connections and its scripts.
+    pub(crate) fn flush(&mut self, now: Time) {
+        self.save(now);
+        self.memory = Memory::default();
+        self.was_flushed = true;
+        self.replicate(now);
+    }
+
+    /// Evicts the lock's key, if it has an expiry.
+    pub(crate) fn evict(&mut self, now: Time) {
+        self.expire(now);
+        self.save(now);
+        self.memory.key.take_if(|key| key.expires.is_some());
+        self.replicate(now);
+    }
+
     /// Kills the process, keeping only persisted data.
     pub(crate) fn crash(&mut self, now: Time) {
         self.save(now);
@@ -389,6 +463,7 @@ impl Master {
         self.run = self.process;
         self.started = self.wall_ms(now);
         self.promoted = false;
+        self.was_flushed = false;
         self.has_script = false;
         self.listeners.clear();
         self.replicate(now);
@@ -420,11 +495,12 @@ impl Master {
         self.promoted = true;
     }
 
-    /// Drops the key if it has expired.
+    /// Drops the key and the ledger's entry if they have expired.
     pub(crate) fn expire(&mut self, now: Time) {
         let wall = self.wall_ms(now);
         let is_over = |key: &mut Key| key.expires.is_some_and(|expires| wall > expires);
         self.memory.key.take_if(is_over);
+        self.memory.entry.take_if(is_over);
     }
 
     /// The key's expiry in true time, unless the clock is stepped.

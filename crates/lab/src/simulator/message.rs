@@ -12,6 +12,20 @@ pub(crate) struct Call {
     pub(crate) kind: RequestKind,
     /// The sequence number of an extension or query, used to ignore stale replies.
     pub(crate) round: u16,
+    /// The time in the marker by which the client admitted the master, if the reply counts only
+    /// while that marker is there.
+    pub(crate) admission: Option<ServerTime>,
+}
+
+impl Call {
+    pub(crate) fn new(token: TokenId, kind: RequestKind) -> Self {
+        Self {
+            token,
+            kind,
+            round: 0,
+            admission: None,
+        }
+    }
 }
 
 /// A command for a master.
@@ -44,6 +58,8 @@ pub(crate) enum Command {
     Count,
     /// Reads or writes the admission marker, by which clients detect a restart.
     Admit(Box<MarkerRequest>),
+    /// Reads whether the attempt has the key.
+    Inspect,
     /// Subscribes to release notifications.
     Listen,
     Query(Query),
@@ -56,6 +72,8 @@ pub(crate) struct MarkerRequest {
     pub(crate) config: AdmissionConfig,
     /// The latest membership that the client has seen of this master.
     pub(crate) witnessed: Option<Marker>,
+    /// The client relies on a lock whose key is gone.
+    pub(crate) has_lost_lock: bool,
 }
 
 /// A master's reply.
@@ -64,7 +82,7 @@ pub(crate) enum Reply {
     Granted(Option<Fence>),
     /// Denied, with the current owner and its remaining TTL if known.
     Denied(Option<(TokenId, Duration)>),
-    /// An extension, delete or `PEXPIRE` succeeded.
+    /// An extension, delete or `PEXPIRE` succeeded, or the key is the attempt's.
     Done,
     /// There is no key.
     Missing,
@@ -76,6 +94,8 @@ pub(crate) enum Reply {
     Marker(Box<Reading>),
     Listening,
     Found(Box<Found>),
+    /// A grant or a counter that does not count, because the master's marker has changed.
+    Unmarked,
     /// Out of memory.
     Full,
     /// The script is not cached, so nothing was executed.
@@ -98,6 +118,10 @@ pub(crate) enum Scheduled {
     /// The last field is the index of the event in which it was sent, here and in its answer.
     Request(ConnectionId, u16, Call, Command, usize),
     Answer(ConnectionId, Call, Reply, usize),
+    /// A holder's routine read of the marker reaches a master, if that process still runs.
+    MarkerRead(ConnectionId, u16),
+    /// Its reply reaches the holder.
+    MarkerSeen(ConnectionId, Box<Option<Marker>>),
     /// A release notification reaches a client.
     ReleaseNotice(ConnectionId, TokenId),
     /// A client notices that its connection is gone.
@@ -134,10 +158,13 @@ impl Scheduled {
             Self::Answer(_, call, ..) => {
                 matches!(
                     call.kind,
-                    RequestKind::Extend | RequestKind::Heal | RequestKind::Admit
+                    RequestKind::Extend
+                        | RequestKind::Heal
+                        | RequestKind::Admit
+                        | RequestKind::Inspect
                 )
             }
-            Self::Wake(_) | Self::Broken(_) | Self::Connect(..) => true,
+            Self::Wake(_) | Self::Broken(_) | Self::Connect(..) | Self::MarkerSeen(..) => true,
             _ => false,
         }
     }
@@ -146,11 +173,16 @@ impl Scheduled {
     pub(crate) fn client(&self) -> Option<u8> {
         match self {
             Self::Answer(connection, ..)
+            | Self::MarkerSeen(connection, _)
             | Self::ReleaseNotice(connection, _)
             | Self::Broken(connection) => Some(connection.client),
             Self::Connect(client, _) | Self::Wake(client) => Some(*client),
             Self::Write(token) | Self::Result { token, .. } => Some(token.client),
-            Self::Request(..) | Self::Resource { .. } | Self::Fault(_) | Self::FaultEnd(_) => None,
+            Self::Request(..)
+            | Self::MarkerRead(..)
+            | Self::Resource { .. }
+            | Self::Fault(_)
+            | Self::FaultEnd(_) => None,
         }
     }
 }

@@ -10,23 +10,26 @@ mod counter_tests;
 mod environment;
 mod inject;
 mod kinds;
+#[cfg(test)]
+mod lost_key_tests;
 mod master;
 mod message;
 mod resource;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::annotations::{Annotations, CounterChange};
+pub(crate) use self::annotations::{Annotations, CounterChange, Listing};
 use self::client::Client;
 pub(crate) use self::client::{AdmissionResult, Eligibility};
 use self::environment::Environment;
 use self::master::{Key, Master};
-use self::message::{Call, Command, ConnectionId, Scheduled};
+use self::message::{Call, Command, ConnectionId, Reply, Scheduled};
 pub(crate) use self::resource::Resource;
-use crate::history::{Effect, Event, EventKind, History, RequestKind};
+use crate::history::{Effect, Event, EventKind, History, RequestKind, TokenId};
 use crate::plan::{FaultKind, LockModel, LockStrategy, Plan};
 use crate::rules::{All, Rules};
 use crate::time::Time;
+use quorumlock::quorum::{Marker, MarkerState};
 
 /// Simulates a plan.
 ///
@@ -216,6 +219,13 @@ impl<'p, R: Rules> World<'p, R> {
                         .handle_answer(env, connection, call, reply);
                 }
             }
+            Scheduled::MarkerRead(connection, process) => self.serve_marker(connection, process),
+            Scheduled::MarkerSeen(connection, marker) => {
+                if env.is_current(connection) {
+                    let client = &mut self.clients[usize::from(connection.client)];
+                    client.handle_marker_seen(env, connection.slot.into(), *marker);
+                }
+            }
             Scheduled::ReleaseNotice(connection, released) => {
                 if env.is_current(connection) {
                     let client = &mut self.clients[usize::from(connection.client)];
@@ -270,6 +280,9 @@ impl<'p, R: Rules> World<'p, R> {
             .list
             .master(connection.slot.into());
         let is_confirmed = self.is_confirmed(index, command);
+        let is_quorumlock =
+            self.plan.clients[usize::from(connection.client)].recipe == LockStrategy::Quorumlock;
+        let keeps_ledger = is_quorumlock && self.plan.can_evict(index);
         let master = &mut self.masters[usize::from(index)];
         // A quarantine starts only after a successful WAIT.
         let is_held_back = !is_confirmed && matches!(command, Command::Admit(_));
@@ -277,6 +290,8 @@ impl<'p, R: Rules> World<'p, R> {
             return;
         }
         let before = master.memory.key;
+        let listed_before = master.listing().map(|(holder, _)| holder);
+        let marker_before = master.marker();
         let counter_before = master.counter();
         let now = self.env.now;
         let (reply, effect) = match self
@@ -286,8 +301,13 @@ impl<'p, R: Rules> World<'p, R> {
             .and_then(|kinds| master.handle_kind(kinds, call.token, command, now))
         {
             Some(reply) => (reply.clone(), effect_of(&reply)),
-            None => master.handle::<R>(call.token, command, now),
+            None => master.handle::<R>(call.token, command, keeps_ledger, now),
         };
+        let (reply, effect) = match effect == Effect::Yes && !is_admitted(&call, marker_before) {
+            true => (Reply::Unmarked, Effect::Unmarked),
+            false => (reply, effect),
+        };
+        let is_unlisted = listed_before == Some(call.token) && master.listing().is_none();
         let after = master.memory.key;
         let slow_by = master.slow_by;
         self.env.note_request(sent);
@@ -301,6 +321,12 @@ impl<'p, R: Rules> World<'p, R> {
         }
         self.env
             .note_counter(index, counter_before, master.counter());
+        if let (Command::Admit(request), Some(annotations)) = (command, &mut self.env.annotations)
+            && request.has_lost_lock
+            && master.marker() != marker_before
+        {
+            annotations.objections.insert(self.env.events.len() - 1);
+        }
         if let Command::Listen = command {
             master
                 .listeners
@@ -310,21 +336,36 @@ impl<'p, R: Rules> World<'p, R> {
         if after != before {
             self.note_key(index, after);
         }
-        let publishes =
-            self.plan.clients[usize::from(connection.client)].recipe == LockStrategy::Quorumlock;
+        self.note_listings();
+
         let released = match effect {
             Effect::Yes => Some(call.token),
             Effect::ToAnother(holder) => Some(holder),
+            _ if is_unlisted => Some(call.token),
             _ => before
                 .filter(|_| after.is_none())
                 .map(|expired| expired.holder),
         };
-        if let (RequestKind::Release, Some(released), true) = (call.kind, released, publishes) {
-            let master = &self.masters[usize::from(index)];
-            for listener in &master.listeners {
-                if listener.client != connection.client {
-                    self.env.publish(*listener, released);
-                }
+        if let (RequestKind::Release, Some(released), true) = (call.kind, released, is_quorumlock) {
+            self.publish(index, connection.client, released);
+        }
+    }
+
+    /// Answers a holder's read of the marker, unless the master has crashed since it was sent.
+    fn serve_marker(&mut self, connection: ConnectionId, process: u16) {
+        let list = self.plan.clients[usize::from(connection.client)].list;
+        let master = &self.masters[usize::from(list.master(connection.slot.into()))];
+        if master.is_up && master.process == process {
+            self.env
+                .show_marker(connection, master.marker(), master.slow_by);
+        }
+    }
+
+    /// Tells the other subscribers of a master that `releaser` has ended the hold `released`.
+    fn publish(&mut self, master: u8, releaser: u8, released: TokenId) {
+        for listener in &self.masters[usize::from(master)].listeners {
+            if listener.client != releaser {
+                self.env.publish(*listener, released);
             }
         }
     }
@@ -348,6 +389,15 @@ impl<'p, R: Rules> World<'p, R> {
             holder: key.map(|key| key.holder),
             until: key.map_or(self.env.now, |key| master.expires_at(key)),
         });
+    }
+
+    /// Brings the annotations up to date with the masters' ledgers.
+    fn note_listings(&mut self) {
+        if let Some(annotations) = &mut self.env.annotations {
+            for (index, master) in (0..).zip(&self.masters) {
+                annotations.note_listing(index, master.listing(), self.env.now);
+            }
+        }
     }
 
     fn handle_broken(&mut self, connection: ConnectionId) {
@@ -377,9 +427,15 @@ impl<'p, R: Rules> World<'p, R> {
     }
 }
 
+/// Whether the check of the marker that follows a request succeeds, or the request has none.
+fn is_admitted(call: &Call, marker: Option<Marker>) -> bool {
+    call.admission.is_none_or(|since| {
+        marker.is_some_and(|marker| marker.state == MarkerState::Member && marker.since == since)
+    })
+}
+
 /// The result of a request as the client sees it.
-fn effect_of(reply: &message::Reply) -> Effect {
-    use message::Reply;
+fn effect_of(reply: &Reply) -> Effect {
     match reply {
         Reply::Granted(_)
         | Reply::Done
@@ -390,6 +446,7 @@ fn effect_of(reply: &message::Reply) -> Effect {
         | Reply::Raised(quorumlock::quorum::Raised::Raised) => Effect::Yes,
         Reply::Denied(_) | Reply::Foreign | Reply::Raised(_) => Effect::Foreign,
         Reply::Missing => Effect::Missing,
+        Reply::Unmarked => Effect::Unmarked,
         Reply::Full => Effect::Full,
         Reply::NoScript => Effect::NoScript,
     }

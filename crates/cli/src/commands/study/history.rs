@@ -99,6 +99,7 @@ fn message(message: Message, result: Option<Effect>) -> Value {
         RequestKind::Spread => "spread-fence",
         RequestKind::Count => "query",
         RequestKind::Admit => "marker",
+        RequestKind::Inspect => "check-key",
         RequestKind::Listen => "subscribe",
         RequestKind::Expire => "expire",
     };
@@ -107,6 +108,7 @@ fn message(message: Message, result: Option<Effect>) -> Value {
         Effect::Foreign => "denied",
         Effect::Missing => "missing",
         Effect::ToAnother(_) => "changed-other-key",
+        Effect::Unmarked => "marker-changed",
         Effect::Full => "out-of-memory",
         Effect::NoScript => "no-script",
     });

@@ -97,7 +97,7 @@ fn the_playground_works_on_a_phone_from_the_restart_row_to_its_remedies() {
         );
     }
     for query in [".result", ".story", "#steps"] {
-        page.shows(query, "a new deployment");
+        page.shows(query, "objected to the roll call");
     }
     assert_eq!(page.get(".story", "innerText.includes('paused')"), false);
     for remedy in ["#strict", "#persistence"] {

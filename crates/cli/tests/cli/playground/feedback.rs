@@ -127,7 +127,7 @@ pub(super) fn wait_for_a_run(page: &mut Page, url: &str) {
     page.press(&["Enter"; 3]);
     assert!(eventually(WAIT_LIMIT, || looks_busy(page)));
     let position = page.0.ask("document.querySelector('#position').innerText");
-    assert_eq!(position, "4 of 18");
+    assert_eq!(position, "4 of 19");
 
     page.0.ask("resume()");
     page.waits_for("#position", "7 of");

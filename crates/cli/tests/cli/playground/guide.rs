@@ -16,7 +16,7 @@ struct Lesson {
 }
 
 #[rustfmt::skip]
-const LESSONS: [Lesson; 18] = [
+const LESSONS: [Lesson; 19] = [
     Lesson { name: "lock", verdict: UPHELD, caption: "b asks all five masters for the lock: held by a", facts: &[
         ("M1 to M5 have the key of a", "a asks all five masters for the lock: all grant it"),
         ("the payment is already made", "b reads the status of the payment: already paid"),
@@ -60,6 +60,10 @@ const LESSONS: [Lesson; 18] = [
         ("M3 restarts empty", "M3 is back up and has lost all data"),
         ("may not vote", "b checks whether M3 may vote: no, it is in quarantine until"),
         ("b gets only M4 and M5", "for the lock: M4 and M5 grant it"),
+    ] },
+    Lesson { name: "a2-flush", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
+        ("plain Redlock", r#"lock = "redlock""#),
+        ("All masters are flushed", "All three masters are flushed (FLUSHALL), losing the key of a"),
     ] },
     Lesson { name: "a3", verdict: TWO_HOLDERS, caption: "It is also held by a", facts: &[
         ("M3 jumps a minute ahead. So the key of a expires", "M3 is stepped forward by 60 s, losing the key of a"),

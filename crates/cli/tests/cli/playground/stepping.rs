@@ -251,9 +251,10 @@ pub(super) fn step_from_the_start(page: &mut Page, url: &str) {
 
 /// Each lesson with a question, the step at which it stops, its verdict, and words of its answer.
 #[rustfmt::skip]
-const QUESTIONS: [(&str, &str, &str, &str); 8] = [
+const QUESTIONS: [(&str, &str, &str, &str); 9] = [
     ("a1", "a extends the lock twice", TWO_HOLDERS, "Both hold"),
     ("a2", "M3 is back up", TWO_HOLDERS, "Both hold"),
+    ("a2-flush", "are flushed", TWO_HOLDERS, "Both hold"),
     ("a3", "a acquires the lock", TWO_HOLDERS, "both hold"),
     ("a4", "a reads the status", TWO_HOLDERS, "Both hold"),
     ("a5", "The host of a is suspended", TWO_HOLDERS, "Both hold"),
@@ -286,7 +287,7 @@ pub(super) fn answer_every_question(page: &mut Page, url: &str, device: Device) 
         page.shows("#lesson", answer);
 
         // A remedy has no question.
-        if name == "tokens" {
+        if ["a2-flush", "tokens"].contains(&name) {
             page.drag("#next", 0.5, 0.0);
         } else if name != "a6-reads" {
             page.drag("#next", 0.5, 0.0);

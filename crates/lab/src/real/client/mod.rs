@@ -37,7 +37,7 @@ pub(super) fn main(arguments: &[OsString]) -> Result<(), Failure> {
     let masters = control.masters()?;
     match strategy.ok_or("no such client")? {
         LockStrategy::Quorumlock => quorum::work(&mut control, &plan, me, &masters)?,
-        // A naive lock on a single server.
+        // A naive lock on a single server, or the plain client of the specification.
         LockStrategy::ByHand { expiry, compares } => {
             naive::work(&mut control, &plan, me, &masters, (expiry, compares))?;
         }

@@ -60,7 +60,7 @@ impl Keys {
         let certainly_foreign = foreign.filter(|key| key.since < captured.sent);
         let until = captured.request.ttl.map(|ttl| at.plus(ttl));
         match (message.kind, effect) {
-            (RequestKind::Set | RequestKind::Heal, Effect::Yes) => {
+            (RequestKind::Set | RequestKind::Heal, Effect::Yes | Effect::Unmarked) => {
                 *slot = Some(Key {
                     holder: own,
                     since: at,

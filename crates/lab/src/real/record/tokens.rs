@@ -146,7 +146,7 @@ impl Attempt {
         if self.over.is_some_and(|over| over < heard) {
             return;
         }
-        self.denied += usize::from(effect == Effect::Foreign);
+        self.denied += usize::from(matches!(effect, Effect::Foreign | Effect::Unmarked));
         self.granted += usize::from(effect == Effect::Yes);
         self.heard = self.heard.max(Some(heard));
     }

@@ -115,6 +115,8 @@ fn kind(fault_kind: FaultKind) -> &'static str {
         | FaultKind::Block(..)
         | FaultKind::Failover(..)
         | FaultKind::ReplicaReturns(_)
+        | FaultKind::Flush(_)
+        | FaultKind::Evict(_)
         | FaultKind::Full(..)
         | FaultKind::Break(..)
         | FaultKind::DelayWrites(..) => "something else",

@@ -24,6 +24,8 @@ pub(super) enum Kind {
     Restart,
     Failover,
     FailoverAndBack,
+    Flush,
+    Evict,
     ClockJump,
     OutOfMemory,
     Cut,
@@ -42,6 +44,8 @@ pub(super) const KINDS: Choice<'_, Kind> = Choice(&[
     ("restart", Kind::Restart),
     ("failover", Kind::Failover),
     ("failover-and-back", Kind::FailoverAndBack),
+    ("flush", Kind::Flush),
+    ("evict", Kind::Evict),
     ("clock-jump", Kind::ClockJump),
     ("out-of-memory", Kind::OutOfMemory),
     ("cut", Kind::Cut),
@@ -60,6 +64,7 @@ impl Kind {
             Self::Crash => &["client"],
             Self::Restart | Self::OutOfMemory => &["master", "for"],
             Self::Failover | Self::FailoverAndBack => &["master", "lag"],
+            Self::Flush | Self::Evict => &["master"],
             Self::ClockJump => &["master", "by"],
             Self::Cut | Self::Strand => &["client", "master", "for"],
             Self::Partition => &["for"],
@@ -222,6 +227,8 @@ impl FaultSpec {
             Kind::FailoverAndBack => masters
                 .flat_map(|m| [FaultKind::Failover(m, span); 2])
                 .collect(),
+            Kind::Flush => masters.map(FaultKind::Flush).collect(),
+            Kind::Evict => masters.map(FaultKind::Evict).collect(),
             Kind::ClockJump => masters
                 .map(|m| FaultKind::SetClock(m, self.step_ms))
                 .collect(),
@@ -291,6 +298,8 @@ impl FaultSpec {
             FaultKind::Restart(_, span) => lasting(Kind::Restart, span),
             FaultKind::Failover(_, lag) => lasting(Kind::Failover, lag),
             FaultKind::ReplicaReturns(_) => unreachable!("a random plan has no group"),
+            FaultKind::Flush(_) => Self::new(Kind::Flush),
+            FaultKind::Evict(_) => Self::new(Kind::Evict),
             FaultKind::SetClock(_, step_ms) => Self {
                 step_ms,
                 ..Self::new(Kind::ClockJump)
@@ -390,6 +399,7 @@ const REQUESTS: Choice<'_, RequestKind> = Choice(&[
     ("spread-fence", RequestKind::Spread),
     ("read-fence", RequestKind::Count),
     ("marker", RequestKind::Admit),
+    ("check-key", RequestKind::Inspect),
     ("subscribe", RequestKind::Listen),
     ("expire", RequestKind::Expire),
 ]);

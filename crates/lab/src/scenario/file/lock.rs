@@ -1,6 +1,7 @@
 //! The keys that select the kind of lock, and each client's implementation of it.
 
 use super::ScenarioFile;
+use super::fault::Kind;
 use super::keys::{Key, key};
 use super::values::{Choice, Codec, Flag, HOUR, Integer, MasterName, SPAN, Several, Span};
 use crate::plan::{
@@ -223,6 +224,9 @@ impl ScenarioFile {
                 ));
             }
             _ => {}
+        }
+        if model.is_shared() && self.faults.iter().any(|fault| fault.kind == Kind::Evict) {
+            return Err(("fault", "evict is not simulated with permits or shared"));
         }
         match self.kind.group {
             Some(nodes) if nodes.iter().any(|node| *node >= self.size().masters) => {

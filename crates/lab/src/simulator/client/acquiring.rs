@@ -1,8 +1,8 @@
 //! One attempt: sends SETs, counts votes, and rolls back on failure.
 
 use super::super::environment::Environment;
-use super::super::message::{Command, Reply};
-use super::{Client, HAND_OVER, Holding, Restoring, Stage};
+use super::super::message::{Call, Command, Reply};
+use super::{CONNECT_TIMEOUT, Client, HAND_OVER, Holding, Restoring, Stage};
 use crate::history::{EventKind, RequestKind, TokenId};
 use crate::rules::Rules;
 use quorumlock::quorum::{
@@ -26,6 +26,8 @@ pub(super) struct Acquiring<R: Rules> {
     /// After a quorum: the end of the validity, and when the application receives the lock.
     won: Option<(Moment, Moment)>,
     pub(super) fanout: Fanout,
+    /// The masters whose grants did not count, because their markers had changed.
+    unmarked: Members,
     /// The owners and expiries of conflicting keys, as reported by the masters.
     pub(super) conflicts: Vec<(TokenId, Moment)>,
 }
@@ -111,6 +113,7 @@ impl<R: Rules> Client<R> {
 
             won: None,
             fanout,
+            unmarked: Members::NONE,
             conflicts: Vec::new(),
         };
         Stage::Acquiring(Box::new(acquiring))
@@ -125,7 +128,7 @@ impl<R: Rules> Client<R> {
         admitted: Members,
         now: Moment,
     ) {
-        let mut send = |slot, kind, command| self.send(env, slot, self.call(token, kind), command);
+        let mut send = |slot, kind, command| self.send(env, slot, Call::new(token, kind), command);
         while let Some(transmit) = attempt.poll_transmit(now) {
             match transmit {
                 Transmit::Set(slots) => {
@@ -134,7 +137,9 @@ impl<R: Rules> Client<R> {
                             ttl: Some(self.lease.ttl()),
                             counts: self.plan.fenced,
                         };
-                        if !(admitted.contains(slot) && send(slot, RequestKind::Set, set)) {
+                        // A master can lose its vote while the attempt waits for a probe.
+                        let may_vote = admitted.contains(slot) && self.masters.may_vote(slot, now);
+                        if !(may_vote && send(slot, RequestKind::Set, set)) {
                             attempt.handle_error(slot, FAILED, now);
                         }
                     }
@@ -200,6 +205,12 @@ impl<R: Rules> Client<R> {
                     self.note_round_trip(&acquiring, now);
                 }
                 self.roll_back(env, &acquiring, now);
+
+                // As in the library, grants that a flush has voided do not use up a single try.
+                let granted = acquiring.tally().granted().len() + acquiring.unmarked.len();
+                if !acquiring.unmarked.is_empty() && granted >= self.config.quorum() {
+                    return (Stage::Readying(now.plus(CONNECT_TIMEOUT)), None);
+                }
                 (self.after_refusal(env, &acquiring, now), None)
             }
             None => {
@@ -253,7 +264,7 @@ impl<R: Rules> Client<R> {
                     compares: R::RELEASE_COMPARES,
                 }
             };
-            let call = self.call(
+            let call = Call::new(
                 TokenId {
                     client: self.me,
                     attempt,
@@ -283,6 +294,9 @@ impl<R: Rules> Acquiring<R> {
     ) {
         if let Reply::Denied(Some((holder, left))) = reply {
             self.conflicts.push((holder, now.plus(left)));
+        }
+        if let Reply::Unmarked = reply {
+            self.unmarked.insert(slot);
         }
         feed(&mut self.attempt, slot, kind, &reply, now);
     }
@@ -354,6 +368,8 @@ pub(super) fn feed<F: FenceRules>(
         (RequestKind::Raise, _) => attempt.handle_raised(slot, None, now),
         (_, Reply::Granted(counter)) => attempt.handle_grant(slot, counter.as_slice(), now),
         (_, Reply::Denied(_)) => attempt.handle_vote(slot, Vote::Denied, now),
+        // The key is set, so it needs a rollback.
+        (_, Reply::Unmarked) => attempt.handle_vote(slot, FAILED, now),
         (_, _) => attempt.handle_error(slot, FAILED, now),
     }
 }

@@ -80,6 +80,10 @@ pub(super) struct Masters<R: Rules> {
     /// Each master's latest membership. It outlives connections, so that a master that this client
     /// has used is never taken for a new one.
     witnessed: [Option<Marker>; MAX_MASTERS],
+    /// What a holder knows of each master, for its objection to a roll call.
+    evidence: [Evidence; MAX_MASTERS],
+    /// Numbers the admission requests to each master, so that a recheck can ignore earlier replies.
+    generations: [u16; MAX_MASTERS],
     /// The masters to which a connection has been attempted.
     tried: quorum::Members,
     /// The admission machine has new input and must be polled.
@@ -94,6 +98,18 @@ pub(super) struct Masters<R: Rules> {
     restored: [Option<ServerTime>; MAX_MASTERS],
     /// Each master's unacknowledged deletes, by attempt number.
     pub(super) cleanup: [CleanupQueue<u16, RequestKind>; MAX_MASTERS],
+}
+
+#[derive(Clone, Copy, Default)]
+struct Evidence {
+    /// The marker that the master stored at the last reading on this connection, if there was one.
+    last_read: Option<Option<Marker>>,
+    /// The holder's latest check found another.
+    has_changed: bool,
+    /// The master has lost its membership since the keys of held locks were last examined.
+    has_unexamined_loss: bool,
+    /// Until when a lock is valid that was lost with that membership.
+    lost_until: Option<Moment>,
 }
 
 impl<R: Rules> Masters<R> {
@@ -121,6 +137,8 @@ impl<R: Rules> Masters<R> {
             admission,
             editor: MarkerEditor::new(config, None),
             witnessed: [None; MAX_MASTERS],
+            evidence: Default::default(),
+            generations: [0; MAX_MASTERS],
             tried: (0..connected).collect(),
             is_due: setting.is_new,
             next_due: Moment::MAX,
@@ -140,11 +158,88 @@ impl<R: Rules> Masters<R> {
 
     fn handle_reading(&mut self, slot: usize, reading: &Reading, at: Moment) {
         let (server, before) = (reading.server, self.witnessed[slot]);
-        let seen = Observation::new(server, reading.marker);
-        let marker = self.editor.interpret(&seen, before);
-        self.witnessed[slot] = self.editor.membership(&seen, before).or(before);
+        let mut seen = Observation::new(server, reading.marker);
+        seen.has_lost_lock = self.has_lost_lock(slot, at);
+
+        // A missing marker is judged only after all masters have answered, which can take until the
+        // roll call is over. So a holder reports a restart, which needs no other master.
+        let is_urgent = seen.has_lost_lock && self.editor.config().masters > 1;
+        let inherited = || {
+            Some(Marker {
+                run_id: "emptied".parse().ok()?,
+                ..before.filter(|_| is_urgent)?
+            })
+        };
+        let marker = self.editor.interpret(&seen, before).or_else(inherited);
+
+        let membership = self.editor.membership(&seen, before);
+        let evidence = &mut self.evidence[slot];
+        evidence.last_read = Some(reading.marker);
+        evidence.has_unexamined_loss |= before.is_some() && membership != before;
+        if membership.is_some() {
+            self.witnessed[slot] = membership;
+            evidence.lost_until = None;
+        }
+
         self.admission
             .handle_answer(slot, &Reading { server, marker, at });
+    }
+
+    fn has_lost_lock(&self, slot: usize, now: Moment) -> bool {
+        self.evidence[slot].lost_until > Some(now)
+    }
+
+    /// Whether this client writes markers.
+    pub(super) fn can_object(&self) -> bool {
+        matches!(
+            self.editor.config().policy,
+            RestartPolicy::Usual | RestartPolicy::Strict
+        )
+    }
+
+    /// Whether a holder that finds this marker has reason to look for its keys.
+    pub(super) fn may_be_emptied(&mut self, slot: usize, stored: Option<Marker>) -> bool {
+        let evidence = &mut self.evidence[slot];
+        evidence.has_changed = evidence.last_read.is_some_and(|read| read != stored);
+        evidence.has_changed || evidence.has_unexamined_loss
+    }
+
+    /// Takes the result of that search: until when a lost lock is valid, if there is one.
+    pub(super) fn handle_examined(&mut self, slot: usize, lost_until: Option<Moment>) {
+        let evidence = &mut self.evidence[slot];
+        evidence.has_unexamined_loss = false;
+        evidence.lost_until = evidence.lost_until.max(lost_until);
+
+        if evidence.has_changed || lost_until.is_some() {
+            self.recheck(slot);
+        }
+    }
+
+    /// Suspends the vote of a connected master until its marker has been read again.
+    pub(super) fn recheck(&mut self, slot: usize) {
+        if self.admission.view(slot).known != Known::Away {
+            self.forget_reading(slot);
+            self.admission.handle_connected(slot);
+        }
+    }
+
+    fn forget_reading(&mut self, slot: usize) {
+        self.generations[slot] = self.generations[slot].wrapping_add(1);
+        self.asked_until[slot] = None;
+        self.evidence[slot].last_read = None;
+        self.is_due = true;
+    }
+
+    /// The time in the marker by which this master was admitted, unless it has none.
+    pub(super) fn admitted_since(&self, slot: usize) -> Option<ServerTime> {
+        Some(self.admission.admitted(slot, Moment::MAX)?.since)
+    }
+
+    pub(super) fn may_vote(&self, slot: usize, now: Moment) -> bool {
+        matches!(
+            self.admission.verdict(slot, now),
+            Verdict::Counts | Verdict::Unwatched
+        )
     }
 
     /// The masters whose grants count for an attempt that begins now.
@@ -187,8 +282,8 @@ impl<R: Rules> Masters<R> {
         self.restored[slot] = Some(since);
     }
 
-    pub(super) fn handle_marker(&mut self, slot: usize, reply: Reply, now: Moment) {
-        if self.asked_until[slot].take().is_none() {
+    pub(super) fn handle_marker(&mut self, slot: usize, call: Call, reply: Reply, now: Moment) {
+        if call.round != self.generations[slot] || self.asked_until[slot].take().is_none() {
             return;
         }
 
@@ -203,10 +298,9 @@ impl<R: Rules> Masters<R> {
     }
 
     pub(super) fn handle_broken(&mut self, slot: usize) {
-        self.asked_until[slot] = None;
+        self.forget_reading(slot);
         self.retry_at[slot] = None;
         self.admission.handle_disconnected(slot);
-        self.is_due = true;
     }
 
     /// A new connection is up, and every unacknowledged delete is due on it.
@@ -254,10 +348,9 @@ impl<R: Rules> Masters<R> {
         if !self.is_due && now < self.next_due {
             return;
         }
-        self.is_due = false;
         for slot in 0..list.len() {
             if self.asked_until[slot].is_some_and(|until| now >= until) {
-                self.asked_until[slot] = None;
+                self.forget_reading(slot);
                 self.admission.handle_disconnected(slot);
                 drop_connection(env, me, slot);
             }
@@ -265,17 +358,20 @@ impl<R: Rules> Masters<R> {
                 self.admission.handle_connected(slot);
             }
         }
+
+        self.is_due = false;
         for slot in 0..list.len() {
             while self.may_poll(slot, list.len())
                 && let Some(order) = self.admission.poll(slot, now)
             {
-                let call = call(
-                    TokenId {
-                        client: me,
-                        attempt: 0,
-                    },
-                    RequestKind::Admit,
-                );
+                let token = TokenId {
+                    client: me,
+                    attempt: 0,
+                };
+                let call = Call {
+                    round: self.generations[slot],
+                    ..Call::new(token, RequestKind::Admit)
+                };
                 if env.send(
                     me,
                     slot,
@@ -285,6 +381,7 @@ impl<R: Rules> Masters<R> {
                         order,
                         config: self.editor.config(),
                         witnessed: self.witnessed[slot],
+                        has_lost_lock: self.has_lost_lock(slot, now),
                     })),
                 ) {
                     self.asked_until[slot] = Some(now.plus(timeout));
@@ -314,12 +411,4 @@ pub(crate) fn reconnect(env: &mut Environment, me: u8, slot: usize) {
     let at = env.now.plus(env.draws.span(RECONNECT.0, RECONNECT.1));
     let slot = u8::try_from(slot).unwrap_or(u8::MAX);
     env.at(at, Scheduled::Connect(me, slot));
-}
-
-fn call(token: TokenId, kind: RequestKind) -> Call {
-    Call {
-        token,
-        kind,
-        round: 0,
-    }
 }

@@ -8,6 +8,8 @@
 use super::super::environment::Environment;
 use super::super::message::{Call, Command, Reply, Scheduled};
 use super::acquiring::feed;
+use super::admission::Masters;
+use super::objecting::HoldCheck;
 use super::{Acquiring, Client, Releasing, Stage};
 use crate::history::{Answer, EventKind, RequestKind, TokenId};
 use crate::rules::Rules;
@@ -29,6 +31,7 @@ pub(super) struct Holding<R: Rules> {
     fence: Option<Fence>,
     /// The masters that may have the key and need a delete.
     sent: Members,
+    pub(super) check: HoldCheck,
     extension: Option<ExtendRound>,
     /// Whether the extension's outcome has been passed to the hold.
     concluded: bool,
@@ -76,6 +79,7 @@ impl<R: Rules> Holding<R> {
             token: acquiring.token,
             hold: Hold::begin(client.lease, valid_until, watchdog, None, now),
             sent: acquiring.attempt.to_roll_back(),
+            check: HoldCheck::begin(acquiring.tally().granted(), now),
             contested: !acquiring.tally().denied().is_empty(),
             attempt: acquiring.attempt,
             fence,
@@ -98,6 +102,10 @@ impl<R: Rules> Holding<R> {
 
     pub(super) fn handle_answer(&mut self, slot: usize, call: Call, reply: Reply, now: Moment) {
         self.contested |= matches!(reply, Reply::Denied(_) | Reply::Foreign);
+        if let Reply::Granted(_) = reply {
+            self.check.handle_grant(slot);
+        }
+
         match call.kind {
             RequestKind::Set | RequestKind::Spread => {
                 feed(&mut self.attempt, slot, call.kind, &reply, now)
@@ -118,9 +126,23 @@ impl<R: Rules> Holding<R> {
             | RequestKind::Raise
             | RequestKind::Count
             | RequestKind::Admit
+            | RequestKind::Inspect
             | RequestKind::Listen
             | RequestKind::Expire => {}
         }
+    }
+
+    /// Handles a master's reply to the search for the lock's key.
+    pub(super) fn handle_inspection(
+        &mut self,
+        masters: &mut Masters<R>,
+        slot: usize,
+        reply: &Reply,
+        now: Moment,
+    ) {
+        let is_lost = !matches!(reply, Reply::Done) && now < self.valid_until();
+        let lost_until = is_lost.then(|| self.valid_until());
+        self.check.handle_key(masters, slot, lost_until);
     }
 
     pub(super) fn handle_broken(&mut self, slot: usize, now: Moment) {
@@ -240,6 +262,7 @@ impl<R: Rules> Client<R> {
             holding.work = Work::Over { done: false };
         }
 
+        due = due.min(self.check_hold(env, &mut holding, now));
         if let Some(round) = holding.attempt.fencing()
             && now < round.deadline()
         {
@@ -271,7 +294,7 @@ impl<R: Rules> Client<R> {
         for slot in 0..self.config.masters {
             let call = Call {
                 round: holding.extensions,
-                ..self.call(holding.token, RequestKind::Extend)
+                ..Call::new(holding.token, RequestKind::Extend)
             };
             let command = Command::Extend {
                 ttl: self.extension.ttl(),
@@ -294,7 +317,7 @@ impl<R: Rules> Client<R> {
         for slot in extension.to_recreate(now).iter() {
             extension.handle_recreate_sent(slot);
             if holding.hold.is_held(now) {
-                let call = self.call(holding.token, RequestKind::Heal);
+                let call = Call::new(holding.token, RequestKind::Heal);
                 self.send(env, slot, call, self.recreate_command());
                 holding.sent.insert(slot);
             }
@@ -338,7 +361,7 @@ impl<R: Rules> Client<R> {
             self.send(
                 env,
                 slot,
-                self.call(holding.token, RequestKind::Heal),
+                Call::new(holding.token, RequestKind::Heal),
                 self.recreate_command(),
             );
             holding.sent.insert(slot);
@@ -379,6 +402,7 @@ fn to_extension(reply: &Reply) -> Extension {
         | Reply::Marker(_)
         | Reply::Listening
         | Reply::Found(_)
+        | Reply::Unmarked
         | Reply::Full
         | Reply::NoScript => Extension::Failed(ErrorClass::Transient),
     }

@@ -234,13 +234,13 @@ impl<R: Rules> Client<R> {
     ) -> Step<Round> {
         let round = self.kind.round.take().unwrap_or_else(|| {
             self.kind.rounds = self.kind.rounds.wrapping_add(1);
+            let token = TokenId {
+                client: self.me,
+                attempt: 0,
+            };
             let call = Call {
-                token: TokenId {
-                    client: self.me,
-                    attempt: 0,
-                },
-                kind: RequestKind::Count,
                 round: self.kind.rounds,
+                ..Call::new(token, RequestKind::Count)
             };
             for master in 0..self.config.masters {
                 self.send(env, master, call, Command::Query(query));

@@ -13,6 +13,7 @@
 //! | `acquiring.rs` | one attempt |
 //! | `retry.rs` | waiting after a failed attempt |
 //! | `holding.rs` | extending the lock and running the job |
+//! | `objecting.rs` | noticing that a master has lost a held lock |
 //! | `releasing.rs` | releasing |
 //! | `kinds.rs` | choosing a semaphore's slot, and checking a period |
 //! | `naive.rs` | all phases for the specification's client, a naive lock, or no lock |
@@ -22,6 +23,7 @@ mod clock_change;
 mod holding;
 mod kinds;
 mod naive;
+mod objecting;
 pub(super) use admission::reconnect;
 pub(crate) use admission::{AdmissionResult, Eligibility};
 mod acquiring;
@@ -188,11 +190,18 @@ impl<R: Rules> Client<R> {
             self.kind.handle_found(slot, call, *found);
             return self.advance(env);
         }
+        if let Reply::Unmarked = reply {
+            self.masters.recheck(slot);
+        }
+
         match (call.kind, &mut self.stage) {
             (_, Stage::Naive(naive)) => naive.handle_answer(slot, call, &reply),
             (RequestKind::Admit, _) => {
-                self.masters.handle_marker(slot, reply, now);
+                self.masters.handle_marker(slot, call, reply, now);
                 self.record_admission(env, slot);
+            }
+            (RequestKind::Inspect, Stage::Holding(holding)) if holding.token == call.token => {
+                holding.handle_inspection(&mut self.masters, slot, &reply, now);
             }
             (RequestKind::Undo, _) => self.masters.acknowledge_delete(slot, call.token),
             (RequestKind::Listen, _) => {
@@ -227,6 +236,7 @@ impl<R: Rules> Client<R> {
                 | RequestKind::Extend
                 | RequestKind::Spread
                 | RequestKind::Count
+                | RequestKind::Inspect
                 | RequestKind::Expire,
                 _,
             ) => {}
@@ -415,16 +425,12 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    fn call(&self, token: TokenId, kind: RequestKind) -> Call {
-        Call {
-            token,
-            kind,
-            round: 0,
-        }
-    }
-
     /// Sends a request to the master at index `slot` of the client's list.
-    fn send(&self, env: &mut Environment, slot: usize, call: Call, command: Command) -> bool {
+    fn send(&self, env: &mut Environment, slot: usize, mut call: Call, command: Command) -> bool {
+        // As in the library, a check of the marker follows each grant and each read of a counter.
+        if matches!(command, Command::Set { .. } | Command::Count) {
+            call.admission = self.masters.admitted_since(slot);
+        }
         env.send(self.me, slot, self.plan.list.master(slot), call, command)
     }
 }

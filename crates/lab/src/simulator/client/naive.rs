@@ -324,9 +324,8 @@ impl<R: Rules> Client<R> {
         // extension does not count for this one.
         let round = u16::try_from(env.events.len() % (1 << 16)).unwrap_or(0);
         let call = Call {
-            token: state.token,
-            kind,
             round,
+            ..Call::new(state.token, kind)
         };
         let pending = (0..masters)
             .filter(|slot| self.send(env, *slot, call, command.clone()))

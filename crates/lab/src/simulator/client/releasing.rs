@@ -44,6 +44,7 @@ impl Releasing {
             | Reply::Marker(_)
             | Reply::Listening
             | Reply::Found(_)
+            | Reply::Unmarked
             | Reply::Full
             | Reply::NoScript => Deletion::Failed,
         };

@@ -2,7 +2,7 @@
 
 use super::super::environment::Environment;
 use super::super::master::INITIAL_WALL_CLOCK;
-use super::super::message::{Command, Reply};
+use super::super::message::{Call, Command, Reply};
 use super::{Client, Stage};
 use crate::history::{RequestKind, TokenId};
 use crate::rules::Rules;
@@ -44,7 +44,7 @@ impl Restoring {
             client.send(
                 env,
                 slot,
-                client.call(token, RequestKind::Count),
+                Call::new(token, RequestKind::Count),
                 Command::Count,
             );
         }
@@ -110,7 +110,7 @@ impl<R: Rules> Client<R> {
                 for (slot, _) in &restoring.unrestored {
                     match number {
                         Some(number) => {
-                            let call = self.call(restoring.token, RequestKind::Spread);
+                            let call = Call::new(restoring.token, RequestKind::Spread);
                             self.send(env, *slot, call, Command::Spread(number));
                         }
                         None => raised.insert(*slot),

@@ -1,7 +1,7 @@
 //! Schedules the retry after a failed attempt, and subscribes to release notifications.
 
 use super::super::environment::Environment;
-use super::super::message::Command;
+use super::super::message::{Call, Command};
 use super::acquiring::Acquiring;
 use super::{Client, Stage};
 use crate::history::{RequestKind, TokenId};
@@ -65,7 +65,7 @@ impl<R: Rules> Client<R> {
             self.send(
                 env,
                 slot,
-                self.call(token, RequestKind::Listen),
+                Call::new(token, RequestKind::Listen),
                 Command::Listen,
             );
         }

@@ -92,8 +92,21 @@ const LESSONS = [
     opens: "b asks",
     setup: `M3 restarts empty again, but may not vote until every key that it forgot has expired.`,
     outcome: `${B} gets only M4 and M5, and waits.`,
-    conclusion: `quorumlock's clients enforce this <dfn>quarantine</dfn>; the specification leaves it to the operator. It does not help
-      if a running master evicts a key.`,
+    conclusion: `quorumlock's clients enforce this <dfn>quarantine</dfn>; the specification leaves it to the operator. But a master can
+      also lose keys without a restart.`,
+  },
+  {
+    name: "a2-flush",
+    title: "Flushes and evictions lose keys too",
+    assumption: "A2",
+    scenario: "flush",
+    opens: "b acquires",
+    stopsBefore: "b asks",
+    setup: `Both clients use plain Redlock. All masters are flushed while ${A} works.`,
+    question: `No connection has broken. Does ${B} get the lock?`,
+    outcome: `Both hold the lock, as after an <a href="#scenario=eviction">eviction</a>.`,
+    conclusion: `quorumlock meets an eviction with a <a href="#scenario=eviction-ledger">ledger</a>, and a flush with a
+      <a href="#scenario=flush-roll-call">roll call</a>, which a <a href="#scenario=flush-frozen-holder">frozen holder</a> misses.`,
   },
   {
     name: "a3",

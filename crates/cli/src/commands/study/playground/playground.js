@@ -23,7 +23,7 @@ const SWITCHES = {
 };
 const NEW_FAULTS = {
   client: { Crash: 'kind="crash"', Partition: 'kind="partition",for="2s"', Pause: 'kind="pause",for="2s"' },
-  master: { "Crash and restart": 'kind="restart",for="10ms"', Partition: 'kind="partition",for="2s"', "Clock jump": 'kind="clock-jump",by="2s"' },
+  master: { "Crash and restart": 'kind="restart",for="10ms"', Partition: 'kind="partition",for="2s"', "Clock jump": 'kind="clock-jump",by="2s"', Flush: 'kind="flush"', Eviction: 'kind="evict"' },
 };
 // The rows of a search, by the simulator's names.
 const FAULT_KINDS = { own: "Same faults at other times", network: "Network", "client-crash": "Client crash", restart: "Restart", pause: "Pause", "clock-jump": "Clock jump" };
