@@ -48,7 +48,7 @@ def test_forgotten_job_is_due_again(memory):
     memory.fail(0)
     memory.fail(1)
     with pytest.raises(NoQuorum):
-        memory.forget("k")
+        memory.forget("k", wait=0)
 
 
 def test_forget_returns_the_recorded_start(either, key):
