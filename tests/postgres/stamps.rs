@@ -1,7 +1,7 @@
 //! The empty commits by which a plain role dates a promotion: what they cost, and whom they reach.
 
 use crate::checks::new_server;
-use crate::promotion::connect_as;
+use crate::promotion::{connect_as, replace};
 use crate::standby::LOCKS;
 use crate::support::{completes, secs};
 use crate::{ms, signal};
@@ -104,4 +104,19 @@ async fn sessions_that_hang_cost_no_other_lock() {
     pids.lines().for_each(|pid| signal("-STOP", pid));
     completes(join_all(hung.iter().map(|guard| guard.lost()))).await;
     timeout(secs(6), other.lost()).await.unwrap_err();
+}
+
+/// The commit takes longer than any other statement may.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_slow_disk_delays_a_try_and_does_not_fail_it() {
+    let server = new_server("replica");
+    let body = "PERFORM pg_sleep(3); RETURN original_pg_current_xact_id()";
+    server
+        .sql(&replace("pg_current_xact_id", "xid8", body))
+        .unwrap();
+
+    let locks = connect_as("app", &server).await;
+    let guard = locks.lock("job").ttl(secs(60)).try_acquire().await.unwrap();
+    assert!(guard.is_held());
 }

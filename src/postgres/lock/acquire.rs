@@ -518,8 +518,16 @@ impl<'a> Acquisition<'a> {
         &self,
         query: impl Future<Output = Result<T, Fault>>,
     ) -> impl Future<Output = Result<T, Fault>> {
+        self.query_within(RESPONSE_TIMEOUT, query)
+    }
+
+    fn query_within<T>(
+        &self,
+        limit: Duration,
+        query: impl Future<Output = Result<T, Fault>>,
+    ) -> impl Future<Output = Result<T, Fault>> {
         let is_late = self.is_late();
-        let result = with_timeout(self.time_left_with_grace().min(RESPONSE_TIMEOUT), query);
+        let result = with_timeout(self.time_left_with_grace().min(limit), query);
         result.map_err(move |fault| match fault.kind() {
             FaultKind::Timeout if is_late => late_request(),
             _ => fault,

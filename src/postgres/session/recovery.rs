@@ -26,9 +26,12 @@ pub(super) fn statistics_reset(version: i32) -> String {
         true => "(SELECT stats_reset FROM pg_stat_get_recovery_prefetch())",
         false => "pg_stat_get_bgwriter_stat_reset_time()",
     };
+
+    // A `WHERE` would filter only after the statistics were read.
     format!(
-        "SELECT (1000 * extract(epoch FROM least(stats_reset, {other_kind})))::int8 \
-         FROM pg_stat_get_archiver() WHERE pg_last_wal_replay_lsn() IS NOT NULL"
+        "SELECT CASE WHEN pg_last_wal_replay_lsn() IS NOT NULL THEN \
+         (SELECT (1000 * extract(epoch FROM least(stats_reset, {other_kind})))::int8 \
+         FROM pg_stat_get_archiver()) END"
     )
 }
 

@@ -208,38 +208,45 @@ impl Acquisition<'_> {
             return Box::pin(self.wait_on_server(session, lease)).await;
         }
         let sent = clock::now();
-        let pipeline = async {
+        let try_lock = self.query(async {
             let try_lock = session.try_lock(&self.key, self.request.shared);
-            let (_, is_granted, ()) =
-                tokio::try_join!(biased; prepare, try_lock, self.try_stamp(session, sent))?;
-            if !is_granted {
-                return Ok(Locked::No);
-            }
-            self.await_stamp(session, lease, sent).await
-        };
-        self.query(pipeline).await
+            Ok(tokio::try_join!(biased; prepare, try_lock)?.1)
+        });
+        self.with_stamp(session, lease, sent, try_lock).await
     }
 
-    /// A fenced lock needs no stamp, since it commits its token.
-    async fn try_stamp(&self, session: &Session, sent: Moment) -> Result<(), Fault> {
-        match self.request.fenced {
-            true => Ok(()),
-            false => self.pool.try_stamp(session, sent).await,
-        }
-    }
-
-    async fn await_stamp(
+    /// Sends `statement`, which says whether the lock is ours, and then any stamp that its lease needs.
+    async fn with_stamp(
         &self,
         session: &Session,
         lease: Lease,
         sent: Moment,
+        statement: impl Future<Output = Result<bool, Fault>>,
     ) -> Result<Locked, Fault> {
-        if !self.request.fenced {
-            self.pool
-                .await_stamp(session, sent, lease.ttl(), || true)
-                .await?;
+        let locked = |is_granted| match is_granted {
+            true => Locked::Since(sent),
+            false => Locked::No,
+        };
+
+        // A fenced lock needs no stamp, since it commits its token.
+        if self.request.fenced {
+            return statement.await.map(locked);
         }
-        Ok(Locked::Since(sent))
+
+        let stamped = async {
+            let stamp = self.pool.try_stamp(session, sent);
+            let (is_granted, ()) = tokio::try_join!(biased; statement, stamp)?;
+            if is_granted {
+                let pool = self.pool;
+                pool.await_stamp(session, sent, lease.ttl(), || true)
+                    .await?;
+            }
+            Ok(locked(is_granted))
+        };
+
+        // A commit waits for the disk, so a slow one is no sign of a dead connection.
+        self.query_within(RESPONSE_TIMEOUT.max(lease.ttl() / 2), stamped)
+            .await
     }
 
     async fn wait_on_server(&self, session: &Session, lease: Lease) -> Result<Locked, Fault> {
@@ -262,11 +269,8 @@ impl Acquisition<'_> {
         }
         // When the grant happened is unknown, so the lease starts with a new round trip.
         let sent = clock::now();
-        let confirm = async {
-            tokio::try_join!(biased; session.ping(), self.try_stamp(session, sent))?;
-            self.await_stamp(session, lease, sent).await
-        };
-        self.query(confirm).await
+        let confirm = self.query(async { session.ping().await.map(|_| true) });
+        self.with_stamp(session, lease, sent, confirm).await
     }
 
     /// Completes when another request needs the connection, another wait needs the place, or a writer's
