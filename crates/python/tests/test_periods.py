@@ -370,6 +370,29 @@ def test_release_inside_the_block_raises_and_keeps_the_lock(either, key, is_asyn
         pass
 
 
+@pytest.mark.parametrize("fails", [False, True])
+def test_release_in_finally_repeats_only_a_job_that_has_failed(either, key, fails):
+    def job():
+        with either.lock(key, **TODAY) as held:
+            try:
+                assert not fails
+            finally:
+                held.release()
+
+    with pytest.raises(RuntimeError, match="leave the release to the block"):
+        job()
+    with pytest.raises(RuntimeError if fails else AlreadyDone):
+        job()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_forget_warns_of_a_master_that_keeps_its_record(memory, caplog, is_async):
+    memory.lock("k", **TODAY)(lambda: "ran")()
+    memory.fail(0)
+    assert asyncio.run(memory.forget_async("k")) if is_async else memory.forget("k")
+    assert any("may keep its record" in message for message in caplog.messages)
+
+
 @pytest.mark.parametrize("is_async", [False, True])
 def test_at_most_once_allows_a_release_inside_the_block(either, key, is_async):
     with either.lock(key, **TODAY, at_most_once=True) as held:

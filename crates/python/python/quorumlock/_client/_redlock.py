@@ -9,6 +9,7 @@ from .._backend._connection import Connection
 from .._backend._credentials import Provider
 from .._backend._settings import File, Settings
 from .._diagnostics import _reporter
+from .._diagnostics._monitor import log
 from .._errors import Holder, holder_from_native
 from .._locks._decorator import Decorator, decorate
 from .._locks._lock import Lock
@@ -219,7 +220,7 @@ class Redlock:
         request = Request([resource], LockOptions(wait=wait))
         self._connection.check_backend(request)
         forgetting = self._connection.client.forget(request)
-        return time_from_native(self._connection.finish(forgetting, request))
+        return self._forgotten(self._connection.finish(forgetting, request))
 
     async def forget_async(
         self, resource: Resource, *, wait: Duration | None = None
@@ -228,7 +229,13 @@ class Redlock:
         request = Request([resource], LockOptions(wait=wait))
         self._connection.check_backend(request)
         forgetting = self._connection.client.forget(request)
-        return time_from_native(await self._connection.finish_async(forgetting, request))
+        return self._forgotten(await self._connection.finish_async(forgetting, request))
+
+    def _forgotten(self, start: float | None) -> datetime | None:
+        """Logs which masters may keep the record, since no lock need follow that would."""
+        for notice in self._connection.client.take_notices():
+            log.warning("%s", notice)
+        return time_from_native(start)
 
     def stats(self) -> Stats:
         """Returns this client's counters. This does no I/O."""

@@ -41,6 +41,8 @@ class Held(Generic[Fence]):
 
     # Set if several blocks share the lock.
     _cancellation: Cancellation | None = None
+    # The error of the latest release that was refused.
+    _refusal: RuntimeError | None = None
 
     def __init__(self, watch: Watch, *, in_block: bool) -> None:
         self._guard, self._watch = watch.guard, watch
@@ -155,11 +157,19 @@ class Held(Generic[Fence]):
         """Deferring the release instead could deadlock a program that relies on it."""
         request = self._watch.request
         if request.is_periodic and not request.at_most_once and self.is_held:
-            raise RuntimeError(
+            self._refusal = RuntimeError(
                 f"the lock on {request} cannot be released inside its once_per block: its period"
                 " is not recorded yet, so another client could repeat the job; leave the release"
-                " to the block"
+                " to the block. If only this error ends the block, the job counts as done"
             )
+            raise self._refusal
+
+    def _is_finished(self, raised: BaseException | None) -> bool:
+        """Whether a block that ends with `raised` has done its work.
+
+        A release says that it has. Otherwise one in `finally` would make every host repeat the job.
+        """
+        return raised is None or (raised is self._refusal and raised.__context__ is None)
 
     def _loss(self) -> Failure | None:
         return self._guard.loss()
