@@ -209,6 +209,10 @@ pub struct PeriodCheck {
 pub(crate) enum PeriodStep {
     Read,
     /// Record a period that is done.
+    #[cfg_attr(
+        not(feature = "client"),
+        expect(dead_code, reason = "only the client records")
+    )]
     Write,
     /// Copy the record that a read has found to the masters that lack it.
     Copy,

@@ -117,7 +117,7 @@ mod tests {
 
         for all in (12..22).flat_map(|power| [(1 << power) + 1, 3 << (power - 1)]) {
             let limit = used(all) * 4 / 3;
-            for keys in (0..all).step_by(PAGE as usize) {
+            for keys in (0..all).step_by(PAGE.try_into().unwrap()) {
                 let capacity = Capacity::Limited {
                     limit,
                     // The previous table may still be there, until its keys have moved.

@@ -63,27 +63,9 @@ impl Voter {
             Verdict::Undecided { until: Some(end) } if end <= now => {
                 return Err(Fault::new(FaultKind::NotAdmitted));
             }
-            Verdict::Undecided { until: Some(end) } if self.awaits_ledger => (
-                FaultKind::NotAdmitted,
-                format!(
-                    "its ledger is new, and waits another {:.1?} for holders of evicted locks",
-                    now.until(end)
-                ),
-            ),
-            Verdict::Undecided { until: Some(end) } if self.is_in_roll_call => (
-                FaultKind::NotAdmitted,
-                format!(
-                    "it had no restart marker, and waits another {:.1?} for holders of lost locks",
-                    now.until(end)
-                ),
-            ),
-            Verdict::Undecided { until: Some(end) } => (
-                FaultKind::NotAdmitted,
-                format!(
-                    "it may have lost locks that stay valid for another {:.1?}",
-                    now.until(end)
-                ),
-            ),
+            Verdict::Undecided { until: Some(end) } => {
+                (FaultKind::NotAdmitted, self.explain_wait(now.until(end)))
+            }
             Verdict::Away => {
                 // These faults are more specific than the text below.
                 let is_specific = |fault: &&Fault| {
@@ -120,5 +102,18 @@ impl Voter {
             }
         };
         Err(Fault::with_detail(kind, detail))
+    }
+
+    /// Why an undecided master has to wait for the time that is `left`.
+    fn explain_wait(&self, left: Duration) -> String {
+        if self.awaits_ledger {
+            format!("its ledger is new, and waits another {left:.1?} for holders of evicted locks")
+        } else if self.is_in_roll_call {
+            format!(
+                "it had no restart marker, and waits another {left:.1?} for holders of lost locks"
+            )
+        } else {
+            format!("it may have lost locks that stay valid for another {left:.1?}")
+        }
     }
 }

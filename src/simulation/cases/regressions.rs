@@ -15,6 +15,7 @@ pub(super) fn passes(plan: &Plan) {
     passing_histories(plan);
 }
 
+#[expect(clippy::print_stdout, reason = "prints the trace on request")]
 pub(super) fn passing_histories(plan: &Plan) -> Vec<History> {
     let mut histories = Vec::new();
     for seed in plan.seed..plan.seed + 2 {

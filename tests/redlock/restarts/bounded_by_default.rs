@@ -115,6 +115,42 @@ async fn a_new_deployment_stays_bounded_through_restarts() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_restart_without_a_fenced_lock_keeps_the_storage_bounded() {
+    let fleet = undeclared(3);
+    let first = next_token(&ready(fleet.urls()).await, "a").await;
+    for server in fleet.iter() {
+        server.restart();
+        ready(fleet.urls()).await;
+    }
+
+    let redlock = ready(fleet.urls()).await;
+    assert!(next_token(&redlock, "a").await > first);
+    lock_one_off_names(&redlock, 20).await;
+    for server in fleet.iter() {
+        assert_eq!(permanent(server, PER_NAME), NONE);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deployment_is_new_although_a_master_is_down_at_its_first_use() {
+    let fleet = undeclared(3);
+    fleet[2].kill();
+    let early = builder(fleet.urls()).connect().await.unwrap();
+    early
+        .lock("a")
+        .wait(GENEROUS)
+        .run(async |_| ())
+        .await
+        .unwrap();
+
+    fleet[2].restart();
+    lock_one_off_names(&ready(fleet.urls()).await, 20).await;
+    for server in fleet.iter() {
+        assert_eq!(permanent(server, PER_NAME), NONE);
+    }
+}
+
 /// The URLs of the shipped user, whom the `restarted` server has lost.
 fn fleet_users(fleet: &Fleet, restarted: &Server) -> Vec<String> {
     user_without(std::slice::from_ref(restarted), &[]);

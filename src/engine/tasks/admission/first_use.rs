@@ -1,13 +1,17 @@
 //! Recognizes a new deployment, which gets bounded storage for its fencing counters.
 //!
 //! Masters are new if none has a marker or a counter. Only the client that writes the first marker
-//! can see that, so it leaves a [`StorageMark`]. `repair/storage.rs` continues at the first fenced lock.
+//! can see that, so it leaves a [`StorageMark`], which an emptied master inherits.
+//! `repair/storage.rs` continues at the first fenced lock.
 
 use super::AdmissionDriver;
+use crate::engine::client::{Command, Link, Replay};
+use crate::engine::tasks::inspect::gather;
+use crate::master::commands::parse;
 use crate::master::commands::scan::Page;
 use crate::master::restart::repair::StorageMark;
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{REPAIR_KEY, Script, swap};
+use crate::master::{REPAIR_KEY, Script, ask, swap};
 use crate::quorum::{MarkerState, ServerTime};
 use redis::Value;
 
@@ -18,18 +22,38 @@ impl AdmissionDriver {
     /// would not read their records.
     pub(super) fn is_first_marker(&self, master: usize, old: &Snapshot, new: &Snapshot) -> bool {
         let state = self.state.borrow();
-        let is_unused = |other| {
-            let marker = state.snapshot(other).map(|it| it.observation().marker);
-            marker.is_some_and(|it| it.is_none_or(|it| it.state != MarkerState::Member))
+        let written = new.observation().marker;
+
+        // A roll call begins only if a quorum is unmarked, so it need not hear from the rest.
+        let is_roll_call = written.is_some_and(|marker| marker.state == MarkerState::Fresh);
+        let is_unused = |other| match state.snapshot(other).map(|it| it.observation().marker) {
+            Some(marker) => marker.is_none_or(|it| it.state != MarkerState::Member),
+            None => is_roll_call,
         };
         let mut others = (0..state.masters.len()).filter(|other| *other != master);
 
-        let written = new.observation().marker;
         let seen = old.observation();
         seen.marker.is_none()
             && !seen.is_declared_new
             && written.is_some_and(|marker| marker.since != ServerTime::ZERO)
             && others.all(is_unused)
+    }
+
+    /// Whether `master` had no marker, and another has a storage mark. Without this, a rolling restart
+    /// that meets no fenced lock would lose every mark.
+    pub(super) async fn inherits_mark(&self, master: usize, old: &Snapshot) -> bool {
+        let engine = &self.engine;
+        let seen = old.observation();
+        let mut others = engine.links().matching(Link::is_up);
+        others.remove(master);
+        if seen.marker.is_some() || seen.is_declared_new || engine.floors(master).is_none() {
+            return false;
+        }
+
+        let read = |other| Command::one(ask(&[b"GET", &engine.group(other).key(REPAIR_KEY)]));
+        let records = gather(engine, others, Replay::Always, engine.core.timeout(), read).await;
+        let mut records = records.iter().flatten().filter_map(parse::bytes);
+        records.any(|record| StorageMark::split(record).1.is_some())
     }
 
     /// Marks `master` as new, unless it has counters or a repair record. A failure only leaves its

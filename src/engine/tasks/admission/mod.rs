@@ -27,7 +27,7 @@ use crate::engine::client::{Link, Voter};
 use crate::engine::shared::{Clearance, until};
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{AdmissionCheck, Fault, FaultKind, LEDGER_KEY, MarkerCheck};
-use crate::quorum::{Known, Marker, MarkerState, Moment, Order, RestartPolicy, Write};
+use crate::quorum::{Known, Marker, MarkerState, Moment, Order, RestartPolicy, ServerTime, Write};
 use crate::sys::{clock, lock};
 use futures_util::StreamExt;
 use futures_util::future::join;
@@ -200,15 +200,22 @@ impl AdmissionDriver {
         let awaits_ledgers = count(&|voter| voter.awaits_ledger) > 0
             && (voting + 1..=voting + waiting).contains(&self.engine.quorum_config.quorum());
 
-        let in_roll_call = awaits_ledgers || state.machine.awaits_roll_call(now);
+        // Masters that are declared new have fresh markers, but no roll call that a wait must outlast.
+        let is_declared_new = |master| {
+            let marker = state
+                .snapshot(master)
+                .and_then(|it| it.observation().marker);
+            marker.is_some_and(|marker| marker.since == ServerTime::ZERO)
+        };
+        let has_roll_call =
+            |master: usize| voters[master].is_in_roll_call && !is_declared_new(master);
+        let awaits_markers =
+            state.machine.awaits_roll_call(now) && (0..voters.len()).any(has_roll_call);
 
-        // An admission that only takes round trips, as of masters that are declared new, lengthens no wait.
-        let has_time_left = |master| matches!(state.machine.view(master).known, Known::Fresh(ends_at) if now < ends_at);
-        let may_begin = awaits_ledgers || (0..voters.len()).any(has_time_left);
-
+        let in_roll_call = awaits_ledgers || awaits_markers;
         let mut roll_call = lock(&self.engine.core.roll_call);
         match (roll_call.end == Moment::MAX, in_roll_call) {
-            (false, true) if may_begin => *roll_call = now..Moment::MAX,
+            (false, true) => *roll_call = now..Moment::MAX,
             (true, false) => roll_call.end = now,
             _ => {}
         }
@@ -339,7 +346,7 @@ impl AdmissionDriver {
             self.report_roll_call(master, &new);
             self.record_cause(master, &new).await;
             self.record_erasure(&new).await;
-            if is_first {
+            if is_first || self.inherits_mark(master, &old).await {
                 self.mark_as_new(master, &old).await;
             }
             return Ok(new);
