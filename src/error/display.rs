@@ -165,7 +165,10 @@ impl Error {
                 None => write!(f, "{} is held by another client", self.culprit()),
             },
             ErrorKind::NotALock if matches!(self.0.cause, Cause::Text(_)) => {
-                write!(f, "the key of {name} is not a lock of quorumlock")
+                write!(
+                    f,
+                    "the key of {name} does not look like a lock of quorumlock"
+                )
             }
             // An administrative operation, such as a repair, has an empty list of resources.
             ErrorKind::Unreachable
@@ -273,7 +276,7 @@ fn hint(fault: &Fault) -> Option<&'static str> {
         FaultKind::Quarantined => "wait for the lock; quarantine ends after the maximum TTL",
         FaultKind::RecordLost if reason == Some(Reason::EvictedRecord) => {
             "if the job has not run in this period, `quorumlock forget JOB` lets it run. Each eviction of \
-             its record stops it again; to end that, restart the server with a volatile-* policy or noeviction"
+             its record stops it again; to end that, see 'After an eviction' in docs/periodic.md"
         }
         FaultKind::RecordLost => {
             "if the job has not run in this period, `quorumlock forget JOB` lets it run; a later period needs nothing"

@@ -66,7 +66,7 @@ impl Redlock {
         if has_data && !(has_lock && has_quorum) {
             let cause = format!(
                 "nothing was deleted. Only if it is a lock whose holder has stopped, such as \
-                 another library's, delete the key {:?} with `DEL` on each master",
+                 another library's or one without an expiry, delete the key {:?} with `DEL` on each master",
                 Text(&key)
             );
             return Err(error(ErrorKind::NotALock, first_answers()).because(&cause));

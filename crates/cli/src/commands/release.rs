@@ -34,7 +34,7 @@ async fn by_token(
     if released.map_err(Failure::for_existing_lock)? == Released::NoLongerOurs {
         check_other_slots(redlock, name, slot, token).await?;
         return Err(Failure::lost(format!(
-            "the lock on \"{}\" is not held with this token; nothing was released",
+            "the lock on \"{}\" is not held with this token",
             names::show(&resource)
         )));
     }

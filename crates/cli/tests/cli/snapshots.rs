@@ -186,7 +186,7 @@ fn release_with_wrong_token() {
         &fleet_after(&[HOLD]),
         "release k --token t --timeout 10s",
         76,
-        r#"the lock on "k" is not held with this token; nothing was released"#,
+        r#"the lock on "k" is not held with this token"#,
     );
 }
 

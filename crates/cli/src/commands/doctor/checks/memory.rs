@@ -10,8 +10,11 @@ use crate::commands::doctor::findings::{Finding, group_equal, on, unknown, unrep
 use crate::commands::doctor::readings::{Deployment, Fsync, Info, Server, UnexpiringKeys};
 use crate::output::names;
 
+const SET_NOEVICTION: &str = "CONFIG SET maxmemory-policy noeviction, and the same in the server's configuration file. A managed service has this setting in its console.";
+/// A new policy on the running server would hide from new clients that counters and records are gone.
+const RESTART_WITH_NOEVICTION: &str = "Set maxmemory-policy noeviction in the server's configuration file, and restart it. Do not change the policy of the running server, or tokens and jobs can repeat. See 'After an eviction' in docs/periodic.md.";
+
 pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
-    let fix = "CONFIG SET maxmemory-policy noeviction, and the same in the server's configuration file. A managed service has this setting in its console.";
     let mut findings = unreported(
         "eviction",
         deployment,
@@ -35,7 +38,12 @@ pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
             true => Finding::warning("eviction", &indices, what),
             false => Finding::danger("eviction", &indices, what),
         };
-        let why = match Eviction::of(Some(&policy), None) {
+        let eviction = Eviction::of(Some(&policy), None);
+        let fix = match eviction {
+            Eviction::AllKeys => RESTART_WITH_NOEVICTION,
+            _ => SET_NOEVICTION,
+        };
+        let why = match eviction {
             _ if !keeps_ledger => {
                 "This client keeps no ledger there, so an evicted lock could be acquired while its holder is still working."
             }
@@ -43,7 +51,7 @@ pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
                 "The holder of an evicted lock loses it. The ledger keeps other holders out, except other libraries and releases before 0.2."
             }
             _ => {
-                "The holder of an evicted lock loses it. If the ledger is evicted too, locks pause, and a frozen or detached holder is not protected. After any eviction, tokens follow the clock and at-most-once jobs may be refused."
+                "The holder of an evicted lock loses it. If the ledger is evicted too, locks pause, and a frozen or detached holder is not protected. After any eviction, tokens follow the clock and an at-most-once job is refused whenever its record is gone."
             }
         };
         findings.push(finding.with_advice(why, fix));
@@ -61,7 +69,7 @@ pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
         );
         findings.push(Finding::warning("eviction", &evicted, what).with_advice(
             "Locks may have been among them. If the policy has been changed since then, that may last only until the next restart.",
-            "Set noeviction in the configuration file too.",
+            "Set noeviction in the configuration file too. If the policy was an allkeys one, restart the server, or tokens and jobs can repeat.",
         ));
     }
     if findings.is_empty() && deployment.covers_all_reached(deployment.with_info().count()) {

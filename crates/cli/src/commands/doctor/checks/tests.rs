@@ -203,6 +203,17 @@ fn an_evicting_policy_is_only_a_warning_with_a_ledger() {
 }
 
 #[test]
+fn only_a_volatile_policy_may_be_changed_on_the_running_server() {
+    for (policy, may_change) in [("volatile-lru", true), ("allkeys-lru", false)] {
+        let mut deployment = healthy(3);
+        override_info(&mut deployment, 0, &format!("maxmemory_policy:{policy}"));
+        let findings = run_all(&deployment);
+        let finding = findings.iter().find(|found| found.check == "eviction");
+        assert_eq!(format!("{finding:?}").contains("CONFIG SET"), may_change);
+    }
+}
+
+#[test]
 fn without_a_ledger_it_is_a_danger_unless_memory_is_known_to_be_unlimited() {
     for (lines, expected) in [
         ("maxmemory_policy:volatile-lru", &[Level::Danger][..]),
