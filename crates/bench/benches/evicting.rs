@@ -16,7 +16,7 @@ const ROUNDS: usize = 15;
 const SPAN: Duration = Duration::from_millis(400);
 const POLICIES: [&str; 3] = ["noeviction", "volatile-lru", "allkeys-lru"];
 /// A number of tasks, and the lowest ratio that is no regression.
-const LOADS: [(usize, f64); 2] = [(1, 0.6), (512, 0.3)];
+const LOADS: [(usize, f64); 2] = [(1, 0.7), (512, 0.3)];
 
 /// Cycles per second. Each task has a resource of its own.
 async fn rate(redlock: &Redlock, tasks: usize) -> f64 {
