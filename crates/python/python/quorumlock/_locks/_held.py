@@ -169,7 +169,9 @@ class Held(Generic[Fence]):
 
         A release says that it has. Otherwise one in `finally` would make every host repeat the job.
         """
-        return raised is None or (raised is self._refusal and raised.__context__ is None)
+        if raised is None:
+            return True
+        return raised.__context__ is None and raised is self._refusal
 
     def _loss(self) -> Failure | None:
         return self._guard.loss()
