@@ -102,7 +102,7 @@ impl Claim {
             }
             Self::OwnKeysOnly => "no client extends or deletes a key that it does not own",
             Self::NothingLeft => {
-                "keys without a holder are deleted as soon as faults allow, or expire within a TTL if a crash or disconnect loses the delete"
+                "keys without a holder are deleted as soon as faults allow, or expire within a TTL if a crash or disconnect loses the delete; a late SET counts unless it is allowed"
             }
             Self::Kept => {
                 "a watchdog keeps its lock unless it is paused, or no quorum with its key answers promptly"

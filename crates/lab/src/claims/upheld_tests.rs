@@ -17,7 +17,7 @@ use std::time::Duration;
 
 #[test]
 fn verdicts_that_a_run_has_not_earned() {
-    use Claim::{Alive, AtOnce, InOrder, Kept, NothingLeft, Progress};
+    use Claim::{Alive, AtOnce, InOrder, Kept, NothingLeft, OneHolder, Progress};
     use Verdict::{Broken, Unknown};
 
     let late_fault = "fault={kind='pause',client='a',for='1s',at='5s'}";
@@ -25,9 +25,12 @@ fn verdicts_that_a_run_has_not_earned() {
     let restart = "fault={kind='restart',master='M1',for='5ms',at='10ms'}";
     let freeze = "fault={kind='freeze',client='a',for='5ms',at='30ms'}";
     let slow_winner = "fault={kind='pause',client='a',for='600ms',when='a wins'}";
+    let all_down = "fault={kind='restart',master=['M1','M2','M3'],for='100ms',at='20ms'}";
 
     #[rustfmt::skip]
     let cases: &[(&str, &[&str], Claim, Verdict)] = &[
+        // A master that is down cannot be flushed.
+        ("flush", &["persistence=always", all_down], OneHolder, Unknown),
         // Both clients give up, or one does.
         ("majority-cut", &["try-once=true"], Progress, Unknown),
         ("basics-healthy", &["try-once=true"], Progress, Unknown),

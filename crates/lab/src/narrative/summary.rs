@@ -93,7 +93,7 @@ pub(super) fn summary(narrator: &Narrator<'_>, findings: &Findings) -> Summary {
     let breaks = broken.into_iter().map(|(claim, broken)| {
         let at = narrator.breaks_at(claim, broken);
         let reasons = [
-            narrator.cause(at),
+            narrator.cause(at, broken),
             skipped_quarantine(&narrator.history.events[..at]),
         ];
         let reasons = reasons
@@ -299,8 +299,9 @@ impl Narrator<'_> {
             .collect()
     }
 
-    /// The last fault before `event` that delayed its client, or else the last fault of any kind.
-    fn cause(&self, event: usize) -> Option<String> {
+    /// The last fault before `event` that delayed its client or the expiry of the key that has `broken` a
+    /// claim, or else the last fault of any kind.
+    fn cause(&self, event: usize, broken: Break) -> Option<String> {
         let event = self.history.events[event];
         let who = whose(event.what).map(|token| token.client);
         let groups = self.simultaneous_faults();
@@ -310,7 +311,15 @@ impl Narrator<'_> {
             let mut stopped = stops.flat_map(|kind| fault::targets_of(*kind).0);
             stopped.any(|client| Some(client) == who)
         };
-        let (at, kinds) = before().find(concerns).or_else(|| before().next())?;
+        let prolongs_key = |(_, kinds): &&(Time, Vec<FaultKind>)| {
+            let EventKind::Key { master, .. } = self.history.events[broken.at].what else {
+                return false;
+            };
+            (kinds.iter()).any(|kind| matches!(kind, FaultKind::SetClock(of, ..0) if *of == master))
+        };
+
+        let direct = before().find(|group| concerns(group) || prolongs_key(group));
+        let (at, kinds) = direct.or_else(|| before().next())?;
         Some(format!(
             "Preceding fault at {}: {}",
             moment(*at),

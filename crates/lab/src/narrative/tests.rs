@@ -92,6 +92,14 @@ fn paused_holder_narrative_fits_two_dozen_sentences() {
 }
 
 #[test]
+fn a_key_that_outlasts_its_ttl_is_put_down_to_the_clock_and_not_to_the_crash() {
+    let outcome = accuracy_tests::changed("clock-back-one", &[]);
+    let narrative = narrate(&outcome.plan, &outcome.history, &outcome.findings);
+    let cause = narrative.summary.breaks[0].1[1].to_string();
+    assert!(cause.contains("the clock of M1 is stepped back"), "{cause}");
+}
+
+#[test]
 fn simultaneous_similar_faults_share_one_sentence() {
     let cut = |client, master| Fault {
         when: Trigger::At(Time::from_millis(3)),

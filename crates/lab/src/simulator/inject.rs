@@ -55,9 +55,17 @@ impl<R: Rules> World<'_, R> {
     }
 
     pub(super) fn begin_fault(&mut self, fault: u8) {
+        let kind = self.plan.faults[usize::from(fault)].kind;
+
+        // Only a running process can flush or evict, so this fault is never injected.
+        if let FaultKind::Flush(master) | FaultKind::Evict(master) = kind
+            && !self.masters[usize::from(master)].is_up
+        {
+            return;
+        }
+
         self.env.record(EventKind::FaultBegins(fault));
         let now = self.env.now;
-        let kind = self.plan.faults[usize::from(fault)].kind;
         let until = now.plus(kind.lasts());
         match kind {
             FaultKind::Pause(client, _) => self.pause(client, until, false),
