@@ -5,6 +5,7 @@
 //! `repair/storage.rs` continues at the first fenced lock.
 
 use super::AdmissionDriver;
+use super::max_ttl::unconfirmed;
 use crate::engine::client::{Command, Link, Replay};
 use crate::engine::tasks::inspect::gather;
 use crate::master::commands::parse;
@@ -22,21 +23,22 @@ impl AdmissionDriver {
     /// would not read their records.
     pub(super) fn is_first_marker(&self, master: usize, old: &Snapshot, new: &Snapshot) -> bool {
         let state = self.state.borrow();
-        let written = new.observation().marker;
 
-        // A roll call begins only if a quorum is unmarked, so it need not hear from the rest.
-        let is_roll_call = written.is_some_and(|marker| marker.state == MarkerState::Fresh);
-        let is_unused = |other| match state.snapshot(other).map(|it| it.observation().marker) {
-            Some(marker) => marker.is_none_or(|it| it.state != MarkerState::Member),
-            None => is_roll_call,
+        // A minority may be down. If that has been in use, the counters of a quorum are lost anyway.
+        let others = (0..state.masters.len()).filter(|other| *other != master);
+        let known = Vec::from_iter(others.filter_map(|other| state.snapshot(other)));
+        let is_unused = |other: &&Snapshot| {
+            let marker = other.observation().marker;
+            marker.is_none_or(|it| it.state != MarkerState::Member)
         };
-        let mut others = (0..state.masters.len()).filter(|other| *other != master);
 
+        let written = new.observation().marker;
         let seen = old.observation();
         seen.marker.is_none()
             && !seen.is_declared_new
             && written.is_some_and(|marker| marker.since != ServerTime::ZERO)
-            && others.all(is_unused)
+            && known.len() + 1 >= self.engine.core.quorum()
+            && known.iter().all(is_unused)
     }
 
     /// Whether `master` had no marker, and another has a storage mark. Without this, a rolling restart
@@ -56,14 +58,22 @@ impl AdmissionDriver {
         records.any(|record| StorageMark::split(record).1.is_some())
     }
 
-    /// Marks `master` as new, unless it has counters or a repair record. A failure only leaves its
-    /// counters permanent.
-    pub(super) async fn mark_as_new(&self, master: usize, seen: &Snapshot) {
-        if self.may_bound(master, seen).await {
-            let key = self.engine.group(master).key(REPAIR_KEY);
-            let mark = swap(&[key], &[b"", &StorageMark::New.after(b"")]);
-            drop(self.engine.query(master, mark).await);
+    /// Marks `master` as new, unless it has counters, or a repair record other than the note that its
+    /// `new` marker is unconfirmed. A failure only leaves its counters permanent.
+    pub(super) async fn mark_as_new(&self, master: usize, old: &Snapshot, new: &Snapshot) {
+        if !self.may_bound(master, old).await {
+            return;
         }
+
+        let key = [self.engine.group(master).key(REPAIR_KEY)];
+        let note = new
+            .observation()
+            .marker
+            .map(unconfirmed)
+            .unwrap_or_default();
+        let mark = |record: &[u8]| swap(&key, &[record, &StorageMark::New.after(record)]);
+        let marks = vec![mark(b""), mark(note.as_bytes())];
+        drop(self.engine.query_many(master, marks).await);
     }
 
     /// Whether this client can bound the storage of a `master` without a marker, and finds no counter

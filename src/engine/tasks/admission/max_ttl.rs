@@ -8,6 +8,7 @@ use super::AdmissionDriver;
 use crate::engine::client::Link;
 use crate::engine::tasks::repair::repair_reads;
 use crate::master::commands::parse;
+use crate::master::restart::repair::StorageMark;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, REPAIR_KEY, ask};
 use crate::quorum::{Marker, TtlEvidence};
@@ -86,9 +87,11 @@ impl AdmissionDriver {
             let (snapshot, records) = join(self.read_marker(master, false), records).await;
             let seen = snapshot.ok()?.observation();
             let records = records.ok()?;
-            let mut records = records.iter().filter_map(parse::text);
+            let mut records = records.iter().filter_map(parse::bytes);
             let note = seen.marker.map(unconfirmed);
-            let unconfirmed = note.is_some_and(|note| records.any(|record| record == note));
+            let unconfirmed = note.is_some_and(|note| {
+                records.any(|record| StorageMark::split(record).0 == note.as_bytes())
+            });
             Some((master, TtlEvidence { seen, unconfirmed }))
         };
         let masters = self.engine.links().matching(Link::is_responsive);
@@ -98,7 +101,7 @@ impl AdmissionDriver {
 }
 
 /// The text of the note. It includes the maximum TTL, so it no longer matches once that is changed.
-fn unconfirmed(marker: Marker) -> String {
+pub(super) fn unconfirmed(marker: Marker) -> String {
     let since = marker.since.as_millis();
     let max_ttl = marker.max_ttl.as_millis();
     format!("{} {since};unconfirmed {max_ttl}", marker.run_id)

@@ -347,7 +347,7 @@ impl AdmissionDriver {
             self.record_cause(master, &new).await;
             self.record_erasure(&new).await;
             if is_first || self.inherits_mark(master, &old).await {
-                self.mark_as_new(master, &old).await;
+                self.mark_as_new(master, &old, &new).await;
             }
             return Ok(new);
         }
