@@ -135,7 +135,8 @@ async fn case_08_two_thousand_releases_race_extensions() {
     assert_no_set_follows_its_delete(&network);
     network.clear_logs();
     pause(ms(1_500));
-    let sent = network.sent(|_| true);
+    // A handle reads each server's role and policy now and then, whatever its locks do.
+    let sent = network.sent(|request| !request.text().starts_with("INFO "));
     assert!(sent.is_empty(), "still sends {sent:?}");
     assert_eq!(network.total_keys(), 0);
 }
