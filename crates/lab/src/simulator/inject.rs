@@ -54,13 +54,19 @@ impl<R: Rules> World<'_, R> {
         })
     }
 
+    /// Only a running process can flush or evict.
+    fn can_inject(&self, kind: FaultKind) -> bool {
+        match kind {
+            FaultKind::Flush(master) | FaultKind::Evict(master) => {
+                self.masters[usize::from(master)].is_up
+            }
+            _ => true,
+        }
+    }
+
     pub(super) fn begin_fault(&mut self, fault: u8) {
         let kind = self.plan.faults[usize::from(fault)].kind;
-
-        // Only a running process can flush or evict, so this fault is never injected.
-        if let FaultKind::Flush(master) | FaultKind::Evict(master) = kind
-            && !self.masters[usize::from(master)].is_up
-        {
+        if !self.can_inject(kind) {
             return;
         }
 
