@@ -210,7 +210,7 @@ impl Lock {
 }
 
 fn run_while_held<T>(guard: &Guard, work: impl FnOnce(&Held) -> T) -> Result<T, RunError<T>> {
-    // The validity may have ended since the acquisition (rule R8 in `docs/verification.md`).
+    // The validity may have ended since the acquisition (rule R8 in `VERIFICATION.md`).
     if let loss @ Some(_) = guard.loss() {
         return Err(RunError::Lost { loss, output: None });
     }

@@ -2,7 +2,7 @@
 //!
 //! Imports point one way: `thread` → `driver` → `tasks` → `client` → `shared` ← `caller`.
 //!
-//! Labels such as R9, here and in the submodules, refer to the rules in `docs/verification.md`.
+//! Labels such as R9, here and in the submodules, refer to the rules in `VERIFICATION.md`.
 //!
 //! Invariants:
 //! 1. There is one command connection per master, so a delete follows its SET, and a later SET

@@ -1,6 +1,6 @@
 //! The public API of the Redis client: a thin facade that submits requests to the engine.
 //!
-//! Labels such as R19 in the submodules refer to the rules in `docs/verification.md`.
+//! Labels such as R19 in the submodules refer to the rules in `VERIFICATION.md`.
 
 // Rustdoc lists a type's methods in the order of these modules, so the everyday ones come first.
 mod guard;

@@ -14,7 +14,7 @@ pub(crate) type Key = Arc<[u8]>;
 pub(crate) enum Keys {
     /// One resource, locked with the standard Redlock commands.
     One(Key),
-    /// A set, locked atomically by scripts (rule R20 in `docs/verification.md`).
+    /// A set, locked atomically by scripts (rule R20 in `VERIFICATION.md`).
     Set(Arc<[Key]>),
 }
 

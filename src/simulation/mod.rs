@@ -2,7 +2,7 @@
 //!
 //! Real handles, with their engines and redis-rs, run against in-memory masters on one thread in
 //! virtual time. A [plan](plan::Plan) decides everything, and a seed decides the plan.
-//! `docs/verification.md` says what this covers and how to replay a failure.
+//! `VERIFICATION.md` says what this covers and how to replay a failure.
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 
 mod cases;

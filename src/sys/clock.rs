@@ -2,7 +2,7 @@
 //!
 //! `std::time::Instant` stops during suspension on Linux and macOS; a holder that slept through
 //! its TTL would believe that it still holds. Wall-clock time never decides who holds a lock
-//! (rule R5 in `docs/verification.md`).
+//! (rule R5 in `VERIFICATION.md`).
 
 use crate::quorum::Moment;
 

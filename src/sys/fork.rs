@@ -1,4 +1,4 @@
-//! Values that a forked child leaks instead of dropping (rule R30 in `docs/verification.md`).
+//! Values that a forked child leaks instead of dropping (rule R30 in `VERIFICATION.md`).
 //!
 //! Another thread may have held a mutex at the time of the fork, which then stays locked in the child.
 //! Our destructors could check for that, but those of Tokio's timers and wait lists do not. So a

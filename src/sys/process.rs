@@ -1,5 +1,5 @@
 //! The process ID, which every acquisition and release checks for a fork
-//! (rule R30 in `docs/verification.md`).
+//! (rule R30 in `VERIFICATION.md`).
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};

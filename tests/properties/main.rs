@@ -9,7 +9,7 @@
 //!
 //! Each state machine is compared with a naive model and checked against its invariants. Other
 //! tests count the outcomes that the generated events reach, so that no property holds vacuously.
-//! `R8` and the like are rules in `docs/verification.md`.
+//! `R8` and the like are rules in `VERIFICATION.md`.
 
 mod acquire;
 mod arithmetic;

@@ -1,6 +1,6 @@
 //! The Redlock client against real servers, one module per subject.
 //!
-//! Conventions: `R8` is a rule in `docs/verification.md`, `A3` an assumption in `docs/guarantees.md`, and
+//! Conventions: `R8` is a rule in `VERIFICATION.md`, `A3` an assumption in `docs/guarantees.md`, and
 //! `case_08` a regression case in `tests/repository/cases.md`. M1 is the first master, at index 0.
 //! A `Fleet` is a set of real servers, and a `Network` puts a fault-injecting `Relay` in front of each; both are
 //! in `crates/masters`. `fixture.rs` has the time limits and the ways to connect.

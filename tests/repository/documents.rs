@@ -72,7 +72,7 @@ fn documented_exit_statuses_match_the_command() {
 #[test]
 fn every_guarantee_names_tests_that_exist() {
     let functions = functions();
-    let page = read("docs/verification.md");
+    let page = read("VERIFICATION.md");
     let cited: BTreeSet<String> = page
         .lines()
         .filter(|line| line.starts_with("| "))
@@ -99,7 +99,7 @@ fn every_guarantee_names_tests_that_exist() {
         &cited
             .iter()
             .filter(|name| !exists(name))
-            .map(|name| format!("docs/verification.md: no test `{name}`"))
+            .map(|name| format!("VERIFICATION.md: no test `{name}`"))
             .collect::<Vec<_>>(),
     );
 }

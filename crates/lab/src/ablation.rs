@@ -14,7 +14,7 @@ use quorumlock::quorum::{self, AllFenceRules, FenceRules, Full};
 pub struct Ablation {
     /// Its name on the command line.
     pub name: &'static str,
-    /// Its ID in `docs/verification.md`, such as `R8`.
+    /// Its ID in `VERIFICATION.md`, such as `R8`.
     pub rule: &'static str,
     /// A short description of the behaviour without it.
     pub without: &'static str,

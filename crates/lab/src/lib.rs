@@ -10,7 +10,7 @@
 //! In every run, the clients `a`, `b`, … compete for one lock on the masters `M1`, `M2`, …. Under
 //! the lock, a client does a *job*: it asks the protected resource, an account, whether a payment
 //! was made, works for a while, and then charges the account. Rules and assumptions are numbered,
-//! such as R8 in `docs/verification.md` and A2 in `docs/guarantees.md`.
+//! such as R8 in `VERIFICATION.md` and A2 in `docs/guarantees.md`.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! Decides when held locks are extended, and announces their loss on time.
 //!
-//! These are rules R15 and R17 of `docs/verification.md`.
+//! These are rules R15 and R17 of `VERIFICATION.md`.
 //!
 //! Invariants:
 //! 1. Every lock that is neither lost nor ended is in the timetable.

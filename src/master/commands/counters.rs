@@ -1,4 +1,4 @@
-//! Commands for fencing counters (rule R23 in `docs/verification.md`).
+//! Commands for fencing counters (rule R23 in `VERIFICATION.md`).
 //! [`Stored`](crate::quorum::Stored) models their meaning.
 //!
 //! Each resource name has a counter. With bounded storage, counters expire, and each name hashes to

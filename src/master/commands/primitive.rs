@@ -2,7 +2,7 @@
 //!
 //! The engine handles quorums, validity, rollback and retries for any [`Primitive`].
 //!
-//! Invariants, with their rules in `docs/verification.md`:
+//! Invariants, with their rules in `VERIFICATION.md`:
 //! 1. A plain acquisition of one key is exactly `SET key token NX PX ttl` (R6).
 //!    On a master that can evict, `ledger.rs` wraps that and each other command.
 //! 2. Every delete compares the token, and is self-contained: never a script's hash (R9, R21).

@@ -1,4 +1,4 @@
-//! A replicated group that acts as one master (rule R31 in `docs/verification.md`).
+//! A replicated group that acts as one master (rule R31 in `VERIFICATION.md`).
 //!
 //! Safety rests on [confirmed writes](confirm), and on the quarantine of a primary that is new or
 //! [may have been replaced](links). [Discovery](discovery) must stay within the group, where a wrong address only costs time.

@@ -1,4 +1,4 @@
-//! A master's address, and its display form without credentials (rule R29 in `docs/verification.md`).
+//! A master's address, and its display form without credentials (rule R29 in `VERIFICATION.md`).
 
 use crate::config::features::supports_insecure_tls;
 use crate::config::group::GroupConfig;

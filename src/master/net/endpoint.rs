@@ -447,7 +447,7 @@ async fn bounded<T>(
     })
 }
 
-/// Shows only the address, never credentials (rule R29 in `docs/verification.md`).
+/// Shows only the address, never credentials (rule R29 in `VERIFICATION.md`).
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

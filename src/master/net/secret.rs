@@ -1,5 +1,5 @@
 //! Redacts secrets from error replies; servers echo the arguments of unknown commands
-//! (rule R29 in `docs/verification.md`).
+//! (rule R29 in `VERIFICATION.md`).
 
 /// A quoted prefix of at least this many characters is redacted too.
 const MIN_PREFIX: usize = 8;

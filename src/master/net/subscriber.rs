@@ -1,6 +1,6 @@
 //! The pub/sub connection to one master, which carries release notifications.
 //!
-//! A notification is only a hint (rule R11 in `docs/verification.md`): it may be lost, and anyone may
+//! A notification is only a hint (rule R11 in `VERIFICATION.md`): it may be lost, and anyone may
 //! send one. It needs RESP3.
 
 use super::open::config;

@@ -20,7 +20,7 @@ pub struct CheckSpec {
     pub name: &'static str,
     /// A short description of the check, or of the behaviour without the rule.
     pub title: &'static str,
-    /// The ID of the removed rule (`docs/verification.md`) or assumption (`docs/guarantees.md`),
+    /// The ID of the removed rule (`VERIFICATION.md`) or assumption (`docs/guarantees.md`),
     /// if any.
     pub without: Option<&'static str>,
     /// The assumptions, one sentence each.

@@ -109,7 +109,7 @@ fn read_mark(line: &str) -> Option<Mark> {
     }
 }
 
-/// The README and every page of the book, in a fixed order.
+/// The README, every page of the book and the contributors' pages, in a fixed order.
 pub(crate) fn pages() -> Vec<Page> {
     let files = fs::read_dir(root().join("docs")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
@@ -119,5 +119,6 @@ pub(crate) fn pages() -> Vec<Page> {
         .collect();
     paths.sort();
     paths.insert(0, "README.md".to_owned());
+    paths.extend(["ARCHITECTURE.md", "VERIFICATION.md"].map(str::to_owned));
     paths.into_iter().map(Page::read).collect()
 }

@@ -1,6 +1,6 @@
 //! The checks of a replicated group: with all rules and assumptions, and without each one.
 //!
-//! R31 is the rule of confirmed writes in `docs/verification.md`. A7 and A8 are the assumptions in
+//! R31 is the rule of confirmed writes in `VERIFICATION.md`. A7 and A8 are the assumptions in
 //! `docs/replicas.md`.
 
 use super::super::spec::{CLOCKS, CheckSpec, ONE_HOLDER, Space};

@@ -7,7 +7,7 @@
 //!
 //! A primary may grant locks once it is *admitted*: its marker key names its own *lineage*, its
 //! quarantine is over, and a recorded link has stayed. A lineage is one uninterrupted term as
-//! primary, which the run ID and the replication ID identify. `docs/architecture.md` has the rules,
+//! primary, which the run ID and the replication ID identify. `ARCHITECTURE.md` has the rules,
 //! and the manual has the assumptions A7 and A8.
 //!
 //! # Reductions
