@@ -60,6 +60,20 @@ fn a_watchful_handle_does_not_restore_a_counter_from_a_flushed_master() {
 }
 
 #[test]
+fn a_set_is_restored_even_if_its_first_name_is_already() {
+    passes_with(&masters(3), async |world| {
+        let redlock = with_the_last_copy_on_master_1(world, Restarts::Guarded).await;
+        next_token(&redlock, "0").await;
+        answer(world, 1, &[("EVAL Acquire", FULL)]);
+
+        let lock = redlock.lock_all(["0", "a"]).ttl(span(TTL)).fenced();
+        let guard = lock.acquire().await.unwrap();
+        let token = guard.proof_of("a").unwrap().fence().number();
+        assert!(token > 7, "{token}");
+    });
+}
+
+#[test]
 fn a_master_that_has_refused_its_restoration_does_not_count() {
     passes_with(&masters(3), async |world| {
         let redlock = with_the_last_copy_on_master_1(world, Restarts::Guarded).await;
