@@ -55,7 +55,7 @@ pub(super) struct World<'a> {
     pub(super) faults: Arc<Faults>,
     /// One for each client, then the operator's.
     pub(super) hosts: Vec<Host>,
-    group: Option<Arc<Group>>,
+    pub(super) group: Option<Arc<Group>>,
     pub(super) history: RefCell<History>,
     /// Each handle keeps a receiver for as long as it uses these settings.
     pub(super) settings: RefCell<watch::Sender<Settings>>,

@@ -28,6 +28,13 @@ pub(super) struct Link {
 }
 
 impl Group {
+    /// Whether `primary` lists a link to `replica`, as it may for a while after that was cut.
+    pub(in crate::simulation) fn lists(&self, primary: usize, replica: usize) -> bool {
+        let mut state = lock(&self.state);
+        let mut links = state.node(primary).links.iter();
+        links.any(|link| link.port == replica)
+    }
+
     /// Copies the data of primaries to their replicas. Never returns.
     pub(in crate::simulation) async fn replicate(&self, world: &World<'_>) {
         let nodes = Vec::from_iter(self.plan.shards().flatten());

@@ -36,6 +36,8 @@ fn a_client_leaves_an_old_primary_before_its_successor_votes() {
                 let failover = Fault(Kind::Failover(PROMOTED, 0), now(), FOREVER);
                 world.faults.add(failover, None);
                 until(|| world.server_index(0) == PROMOTED).await;
+                let group = world.group.as_ref().unwrap();
+                until(|| !group.lists(NODES.start, PROMOTED)).await;
 
                 // No other client connects, so only this one can have written the new marker.
                 sleep(TTL / 2).await;
