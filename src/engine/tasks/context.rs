@@ -6,7 +6,9 @@ use crate::engine::client::{
     Client, Command, Counters, Encoded, Link, Links, Replay, ReplyTo, Status, Voter,
 };
 use crate::engine::shared::{Acquire, Claim, Core, LockState, until};
-use crate::master::{Connected, Endpoint, Fault, FaultKind, Floors, Group, NotifyMode};
+use crate::master::{
+    Connected, DeleteCommand, Endpoint, Fault, FaultKind, Floors, Group, NotifyMode,
+};
 use crate::quorum::{Members, Moment, QuorumConfig};
 use crate::sys::clock;
 use futures_util::FutureExt;
@@ -90,6 +92,10 @@ impl TaskContext {
         self.client().handle_connected(master, now);
     }
 
+    pub(super) fn handle_delete_command(&self, master: usize, command: DeleteCommand) {
+        self.link(master).handle_delete_command(command);
+    }
+
     pub(super) fn set_status(&self, master: usize, status: Status) {
         self.link(master).set_status(status, clock::now());
     }
@@ -99,6 +105,10 @@ impl TaskContext {
     }
 
     pub(super) fn poll_batch(&self, master: usize) -> Option<Arc<Encoded>> {
+        // A socket asks after each of its events, and mostly gets nothing. That needs no turn of the driver.
+        if self.links()[master].holds_back() {
+            return None;
+        }
         self.client().poll_batch(master, clock::now())
     }
 

@@ -15,16 +15,16 @@ use crate::config::group::Node;
 use crate::engine::client::{Command, Encoded, Replay, Status};
 use crate::engine::shared::until;
 use crate::master::commands::parse;
-use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask, links};
+use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask, links, probe_delete_command};
 use crate::quorum::{ErrorClass, Moment, Retry, Succession};
 use crate::sys::{clock, random};
-use futures_util::StreamExt;
-use futures_util::future::OptionFuture;
-use futures_util::stream::FuturesOrdered;
-use redis::{RedisResult, Value};
-use std::pin::pin;
+use futures_util::future::{LocalBoxFuture, OptionFuture};
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
+use futures_util::{FutureExt, StreamExt};
+use redis::{Cmd, RedisResult, Value};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -48,6 +48,9 @@ struct Socket {
     /// Where discovery led, if the master has any.
     primary: Option<Node>,
 }
+
+/// Why a socket is given up, and a replacement if one is open.
+type End = (Fault, Option<Socket>);
 
 impl Socket {
     async fn write(&self, batch: Arc<Encoded>) -> RedisResult<Vec<Value>> {
@@ -77,7 +80,7 @@ impl Supervisor {
         let mut retire_from = Moment::ZERO;
 
         loop {
-            let socket = match self.establish(replacement.take()).await {
+            let mut socket = match self.establish(replacement.take()).await {
                 Ok(socket) => socket,
                 Err(fault) => {
                     failures = failures.saturating_add(1);
@@ -100,7 +103,8 @@ impl Supervisor {
             let opened = clock::now();
             // The new socket may lead to a restarted server, so its vote is suspended before it
             // takes any request.
-            self.admission.recheck(master);
+            let reading = std::mem::take(&mut socket.connected.replies);
+            self.admission.handle_connected(master, reading);
             let ledger = &socket.connected.ledger;
             self.admission
                 .handle_ledger(master, ledger, std::mem::take(&mut is_first));
@@ -123,6 +127,7 @@ impl Supervisor {
 
     /// Records that `master` has no socket.
     fn set_status(&self, master: usize, status: Status) {
+        self.engine.core.disconnects.fetch_add(1, Ordering::Relaxed);
         self.engine.set_status(master, status);
         self.admission.handle_disconnected(master);
     }
@@ -154,14 +159,15 @@ impl Supervisor {
         });
     }
 
-    async fn open(&self) -> Result<Socket, Fault> {
+    /// `commands` share the round trip of the handshake.
+    async fn open(&self, commands: &[Cmd]) -> Result<Socket, Fault> {
         let closed = Arc::new(Notify::new());
         let notify = Arc::clone(&closed);
         let timeout = self.engine.core.settings.connect_timeout;
         let group = self.engine.group(self.master);
         let endpoint = &self.engine.endpoints[self.master];
         let on_end = move || notify.notify_one();
-        let (mut connected, primary) = group.connect(endpoint, timeout, on_end).await?;
+        let (mut connected, primary) = group.connect(endpoint, commands, timeout, on_end).await?;
 
         let negotiated = ledger::negotiate(&self.engine, self.master, &connected);
         let negotiated = until(self.engine.connect_deadline(), negotiated).await;
@@ -180,7 +186,11 @@ impl Supervisor {
         let forget = |_: &Fault| engine.handle_handshake(master, None);
         let socket = match opened {
             Some(socket) => socket,
-            None => self.open().await.inspect_err(forget)?,
+            // Only this socket is used at once, so only its reading of the marker is recent.
+            None => {
+                let reading = self.admission.first_reading(master);
+                self.open(&reading).await.inspect_err(forget)?
+            }
         };
         engine.handle_handshake(master, Some(&socket.connected));
         if let Some(fault) = &socket.connected.objection {
@@ -210,21 +220,13 @@ impl Supervisor {
         Err(same_as(twin))
     }
 
-    /// Uses `socket` for as long as it works. Returns why it ended, and a replacement if one is open.
-    async fn serve(&self, socket: &Socket, retire_from: &mut Moment) -> (Fault, Option<Socket>) {
+    /// Uses `socket` for as long as it works.
+    async fn serve(&self, socket: &Socket, retire_from: &mut Moment) -> End {
         let engine = &self.engine;
         let master = self.master;
         // A batch's future is dropped only when the socket is retired.
         let mut in_flight = FuturesOrdered::new();
-        let mut closed = pin!(socket.closed.notified());
-        let group = engine.group(master);
-        let endpoint = &engine.endpoints[master];
-        let timeout = engine.core.settings.connect_timeout;
-        let mut failed_over =
-            Box::pin(group.failed_over(endpoint, socket.primary.as_ref(), timeout));
-        let mut moved = Box::pin(group.follow_cluster(socket.connected.connection.clone()));
-        let mut succeeded = Box::pin(self.find_successor(socket));
-        let mut reconfigured = Box::pin(self.follow_eviction(socket));
+        let mut watchers = self.watchers(socket);
         let mut replacement = None;
 
         loop {
@@ -240,17 +242,7 @@ impl Supervisor {
             let replies = tokio::select! {
                 biased;
                 replies = in_flight.next(), if !in_flight.is_empty() => replies,
-                () = &mut closed => return (Fault::new(FaultKind::ConnectionLost), None),
-                fault = &mut failed_over => return (fault, None),
-                fault = &mut moved => return (fault, None),
-                next = &mut succeeded => {
-                    let detail = "its name now leads to another server";
-                    return (Fault::with_detail(FaultKind::Redirected, detail), Some(next));
-                }
-                next = &mut reconfigured => {
-                    let detail = "its eviction policy or its ACL has changed";
-                    return (Fault::with_detail(FaultKind::ConnectionLost, detail), Some(next));
-                }
+                Some(end) = watchers.next() => return end,
                 Some(next) = OptionFuture::from(replacement.as_mut()), if engine.links()[master].is_up() => {
                     return (Fault::new(FaultKind::Unresponsive), Some(next));
                 }
@@ -281,6 +273,50 @@ impl Supervisor {
         }
     }
 
+    /// What runs beside the requests on `socket`, and may end it. In this set each is polled only after
+    /// its own wake-up, and not with every batch.
+    fn watchers<'a>(&'a self, socket: &'a Socket) -> FuturesUnordered<LocalBoxFuture<'a, End>> {
+        let group = self.engine.group(self.master);
+        let endpoint = &self.engine.endpoints[self.master];
+        let timeout = self.engine.core.settings.connect_timeout;
+        let connected = &socket.connected;
+
+        let closed = socket.closed.notified();
+        let closed = closed.map(|()| (Fault::new(FaultKind::ConnectionLost), None));
+        let failed_over = group.failed_over(endpoint, socket.primary.as_ref(), timeout);
+        let moved = group.follow_cluster(connected.connection.clone());
+        let succeeded = self.find_successor(socket).map(|next| {
+            let detail = "its name now leads to another server";
+            (
+                Fault::with_detail(FaultKind::Redirected, detail),
+                Some(next),
+            )
+        });
+        let reconfigured = self.follow_eviction(socket).map(|next| {
+            let detail = "its eviction policy or its ACL has changed";
+            (
+                Fault::with_detail(FaultKind::ConnectionLost, detail),
+                Some(next),
+            )
+        });
+
+        // The script deletes on any server, so no lock waits for this probe.
+        let probed = async move {
+            let command = probe_delete_command(connected, &group.marker_key()).await;
+            self.engine.handle_delete_command(self.master, command);
+            std::future::pending().await
+        };
+
+        FuturesUnordered::from_iter([
+            closed.boxed_local(),
+            failed_over.map(|fault| (fault, None)).boxed_local(),
+            moved.map(|fault| (fault, None)).boxed_local(),
+            succeeded.boxed_local(),
+            reconfigured.boxed_local(),
+            probed.boxed_local(),
+        ])
+    }
+
     /// Returns a socket to another process, once a replica is missing and the master's name leads there.
     async fn find_successor(&self, socket: &Socket) -> Socket {
         let engine = &self.engine;
@@ -302,7 +338,7 @@ impl Supervisor {
             let count = reply.as_ref().and_then(parse::text).and_then(links::count);
 
             if count.is_some_and(|count| succession.handle_count(count))
-                && let Ok(next) = self.open().await
+                && let Ok(next) = self.open(&[]).await
                 && next.connected.objection.is_none()
                 && next.connected.identity.run_id != own.run_id
             {
@@ -315,7 +351,7 @@ impl Supervisor {
     async fn follow_eviction(&self, socket: &Socket) -> Socket {
         loop {
             ledger::until_outdated(&self.engine, self.master, &socket.connected).await;
-            if let Ok(next) = self.open().await {
+            if let Ok(next) = self.open(&[]).await {
                 return next;
             }
         }
@@ -324,7 +360,7 @@ impl Supervisor {
     /// Returns a new socket on which the master answers, while the old one has been silent for `silence`.
     async fn reopen(&self, silence: Duration) -> Socket {
         loop {
-            match self.open().await {
+            match self.open(&[]).await {
                 Ok(socket) => {
                     // A server that has just resumed serves both sockets in any order.
                     sleep(silence / 2).await;

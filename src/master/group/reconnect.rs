@@ -15,17 +15,19 @@ use crate::config::group::Node;
 use crate::master::net::connect::connect;
 use crate::master::{Connected, Endpoint, Fault};
 use crate::sys::lock;
+use redis::Cmd;
 use std::time::Duration;
 
 impl Group {
     /// Connects to the primary, and returns its address if discovery has supplied one. `endpoint` is
-    /// that of the URL's first host, and `on_end` is called on disconnect.
+    /// that of the URL's first host. The other arguments are those of [`connect`].
     ///
     /// # Cancel safety
     /// Dropping the future closes what was opened.
     pub(crate) async fn connect(
         &self,
         endpoint: &Endpoint,
+        commands: &[Cmd],
         timeout: Duration,
         on_end: impl Fn() + Clone + Send + Sync + 'static,
     ) -> Result<(Connected, Option<Node>), Fault> {
@@ -33,7 +35,7 @@ impl Group {
         let primary = self.primary();
         let discovery_fault = match located {
             Ok(located) => {
-                let connected = connect(&located, self, None, timeout, on_end).await?;
+                let connected = connect(&located, self, None, commands, timeout, on_end).await?;
                 if connected.objection.is_none() {
                     *lock(&self.last_primary) =
                         primary.clone().zip(connected.identity.run_id.clone());
@@ -54,7 +56,8 @@ impl Group {
 
         // The handshake refuses any other process than the one with this `run_id`.
         let endpoint = endpoint.at(&node);
-        let fault = match Box::pin(connect(&endpoint, self, Some(&run_id), timeout, on_end)).await {
+        let connecting = connect(&endpoint, self, Some(&run_id), commands, timeout, on_end);
+        let fault = match Box::pin(connecting).await {
             Ok(connected) => match connected.objection {
                 None => return Ok((connected, primary)),
                 Some(fault) => fault,

@@ -244,6 +244,13 @@ impl Endpoint {
         self.with_settings(|settings| settings.set_protocol(ProtocolVersion::RESP2))
     }
 
+    /// Whether it logs in as another user than the default one.
+    pub(super) fn has_own_user(&self) -> bool {
+        let settings = self.server().map(|server| server.info.redis_settings());
+        let user = settings.and_then(RedisConnectionInfo::username);
+        user.is_some_and(|user| user != "default")
+    }
+
     pub(crate) fn password(&self) -> Option<&str> {
         self.server()?.info.redis_settings().password()
     }

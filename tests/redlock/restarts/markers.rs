@@ -153,6 +153,9 @@ async fn a_master_whose_marker_is_being_read_is_reported_as_such() {
     let holder = default_timeouts::connect_all(network.urls()).await;
     let _guard = holder.lock("a").acquire().await.unwrap();
     network.assert_key_on_all("a", GENEROUS);
+    // With `INFO`, the handshake would complete the reading.
+    let hide_info = ["ACL", "SETUSER", "default", "-info"];
+    network[2].command(&hide_info).unwrap();
     network.relays[2].answers(Rule::Delay(ms(200)));
     let redlock =
         connect_with(default_timeouts::builder_for(network.relay_urls()).attempt_timeout(GENEROUS))

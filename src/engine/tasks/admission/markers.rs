@@ -13,6 +13,8 @@ use crate::master::{
 use crate::quorum::{Moment, RestartPolicy, RivalCheck, RivalVerdict, RunId};
 use crate::sys::clock;
 use futures_util::future::try_join;
+use redis::{Cmd, Value};
+use std::mem;
 use std::time::Duration;
 
 /// The pause between two readings that wait for a slow replica.
@@ -25,6 +27,25 @@ struct Source {
 }
 
 impl AdmissionDriver {
+    /// The commands that a new socket sends with its handshake, which saves [`read_with`](Self::read_with)
+    /// a round trip. A group's reading must be confirmed, and so cannot begin that early.
+    pub(in crate::engine::tasks) fn first_reading(&self, master: usize) -> Vec<Cmd> {
+        let group = self.engine.group(master);
+        if group.confirms() || self.engine.core.settings.admission.policy == RestartPolicy::Off {
+            return Vec::new();
+        }
+
+        let mut commands = ServerReport::commands(false);
+        commands.push(swap(&[group.marker_key()], &[]));
+        commands
+    }
+
+    /// The replies to the first reading, once. An error is left to a request, which may replace the socket.
+    fn take_first_reading(&self, master: usize) -> Option<(Value, Vec<Value>)> {
+        let mut replies = mem::take(&mut self.state.borrow_mut().masters[master].first_reading);
+        Some((into_result(replies.pop()).ok()?, replies))
+    }
+
     /// Reads the marker. With `statistics`, also reads the `INFO` sections that show whether a
     /// server without a marker may have been flushed.
     pub(crate) async fn read_marker(
@@ -295,13 +316,17 @@ impl AdmissionDriver {
     ) -> Result<Snapshot, Fault> {
         let group = self.engine.group(master);
         let keys = Vec::from_iter([group.marker_key()].into_iter().chain(lineage_key));
-        let stored = self.engine.query(master, swap(&keys, &[]));
 
-        // The script does not tell a blank marker from a missing one.
-        let mut commands = ServerReport::commands(statistics);
-        commands.extend(statistics.then(|| ask(&[b"GET", &keys[0]])));
-        let (stored, mut replies) =
-            try_join(stored, self.engine.query_many(master, commands)).await?;
+        let (stored, mut replies) = match self.take_first_reading(master) {
+            Some(first) if keys.len() == 1 && !statistics => first,
+            _ => {
+                // The script does not tell a blank marker from a missing one.
+                let mut commands = ServerReport::commands(statistics);
+                commands.extend(statistics.then(|| ask(&[b"GET", &keys[0]])));
+                let stored = self.engine.query(master, swap(&keys, &[]));
+                try_join(stored, self.engine.query_many(master, commands)).await?
+            }
+        };
         let plain = replies.pop_if(|_| statistics);
 
         let stored = swapped(&stored)?.1;

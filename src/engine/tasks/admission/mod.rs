@@ -32,6 +32,7 @@ use crate::sys::{clock, lock};
 use futures_util::StreamExt;
 use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
+use redis::Value;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -70,6 +71,13 @@ impl AdmissionDriver {
         };
         driver.publish();
         driver
+    }
+
+    /// A new socket is about to take requests. `replies` are those to the
+    /// [`first_reading`](Self::first_reading), if its handshake has sent that.
+    pub(super) fn handle_connected(&self, master: usize, replies: Vec<Value>) {
+        self.recheck(master);
+        self.state.borrow_mut().masters[master].first_reading = replies;
     }
 
     /// Suspends a master's vote until its marker has been read again.

@@ -13,6 +13,7 @@ use crate::quorum::{
     RestartPolicy, ServerTime, Verdict, Write,
 };
 use crate::sys::clock;
+use redis::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,6 +68,8 @@ pub(super) struct Master {
     /// The result of the latest operation.
     pub(super) latest: Option<Result<Snapshot, Fault>>,
     pub(super) ledger: Option<EvictableLedger>,
+    /// The replies from the socket's handshake, until the first reading has taken them.
+    pub(super) first_reading: Vec<Value>,
 }
 
 impl State {

@@ -13,8 +13,8 @@ use crate::support::{JobOutput, Running, WAIT_LIMIT, bare, run, sentinel, words}
 fn the_connect_timeout_is_no_shorter_than_the_timeout() {
     let (server, folder) = (Server::start(), tempdir().unwrap());
     let relay = Relay::to(server.address());
-    // A handshake takes three round trips.
-    relay.answers(Rule::Delay(Duration::from_millis(400)));
+    // A handshake takes two round trips.
+    relay.answers(Rule::Delay(Duration::from_millis(600)));
     for (options, status) in [("", 69), ("--timeout 20s", 0), ("--connect-timeout 20s", 0)] {
         let script = format!("quorumlock run k -n --restarts off {options} -- true");
         shell(&folder, &relay.url(), &script).expect(status);
