@@ -91,6 +91,8 @@ async fn ask_period(
     let engine = &admission.engine;
     let core = &engine.core;
     let is_read = check.step() == PeriodStep::Read;
+    // Once the job is done, it does not matter what a master knew, or may have lost.
+    let is_write = check.step() == PeriodStep::Write;
     let memberships = core.memberships();
     let timeout = core.timeout();
 
@@ -118,6 +120,10 @@ async fn ask_period(
     // Witness records are read before the job's record, which a repair copies first. The marker is
     // read last, so that it reveals a flush.
     let command = |master: usize| {
+        if is_write {
+            return Command::one(period_record(key, start, action(master)));
+        }
+
         let marker = admission.marker(master).filter(|_| replay == Replay::Never);
         let is_unsure =
             marker.is_some() && without_record(engine, marker, start) == PeriodReply::Unsure;
@@ -141,8 +147,11 @@ async fn ask_period(
     while let Some((master, result)) = replies.next(deadline).await {
         pending.remove(master);
         admission.handle_checked(master, &result);
-        results[master] = result
-            .and_then(|value| period_reply(engine, master, value, memberships[master], start));
+        results[master] = match is_write {
+            true => stored_record(result).map(|_| PeriodReply::Recorded),
+            false => result
+                .and_then(|value| period_reply(engine, master, value, memberships[master], start)),
+        };
 
         // A read gives the other responsive masters a little longer: one may have the last copy.
         if is_decided(check, &results) {
