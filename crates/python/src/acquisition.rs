@@ -76,7 +76,8 @@ impl Acquisition {
         T: for<'py> IntoPyObject<'py> + Send + 'static,
     {
         let progress = Arc::<Progress>::default();
-        let operation = Operation::new(start(Arc::clone(&progress)));
+        // The request travels while Python prepares its wait.
+        let operation = Operation::started(start(Arc::clone(&progress)))?;
         Ok(Self {
             operation: Py::new(py, operation)?,
             progress,

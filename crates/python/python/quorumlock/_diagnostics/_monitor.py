@@ -138,6 +138,7 @@ class Watch:
     _has_logged_age = False
     _is_collected = False
     _collected_since: float | None = None
+    _ended: Operation[object] | None = None
 
     def __init__(self, guard: Guard, request: Request, health: Health) -> None:
         self.guard, self.request, self.health = guard, request, health
@@ -146,7 +147,6 @@ class Watch:
         self.on_loss = [request.on_loss]
         self._monitor = monitor()
         self._unreported = [True]  # A flag that only one thread can pop.
-        self._ended = guard.ended()
         self._holder: weakref.ref[object] | None = None
 
     def start(self, holder: object, *, in_block: bool) -> None:
@@ -155,15 +155,23 @@ class Watch:
             # Not `__del__`, which would run after each release too, and swallow a Ctrl-C.
             self._holder = weakref.ref(holder, self._handle_collected)
             self._monitor.watches[self] = None
-            self._monitor.when_ready(self._ended, self._handle_end)
+            # Most locks end before the monitor's next tick, which is soon enough for a log message.
+            if self.request.on_loss or self.request.reentrant:
+                self.await_end()
         except BaseException:
             self.stop()
             raise
 
+    def await_end(self) -> None:
+        if not self._ended:
+            self._ended = self.guard.ended()
+            self._monitor.when_ready(self._ended, self._handle_end)
+
     def stop(self) -> None:
         self._holder = None
         self._monitor.watches.pop(self, None)
-        self._monitor.close(self._ended)  # Last: until then, the lock's end calls this again.
+        if self._ended:  # Last: until then, the lock's end calls this again.
+            self._monitor.close(self._ended)
 
     def report(self, loss: LockLost) -> None:
         if self._monitor.pid != os.getpid():
@@ -309,6 +317,7 @@ class Monitor(Dispatcher):
             queues.setdefault((wait.health, wait.request.names), []).append(wait)
         for watch in self.watches.copy():
             used[watch.health] = watch.request.first
+            watch.await_end()
             watch.report_if_past_ttl()
             watch.report_if_forgotten(now)
         for health, resource in used.copy().items():

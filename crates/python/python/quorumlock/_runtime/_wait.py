@@ -35,7 +35,7 @@ def unwrap(ready: Ready[T]) -> T:
     value, failure = ready
     if failure:
         raise from_native(failure)
-    return cast(T, value)
+    return value  # type: ignore[return-value]
 
 
 def wait(operation: Operation[T]) -> T:
@@ -149,6 +149,9 @@ def pause(milliseconds: int) -> None:
 def _greenlet_dispatcher() -> _GreenletDispatcher | None:
     """Asks at each wait, because patching may come later and other threads have other hubs."""
     modules: dict[str, Any] = sys.modules
+    if "gevent.hub" not in modules and "eventlet.patcher" not in modules:
+        return None
+
     if (gevent := modules.get("gevent.hub")) and (hub := _gevent_hub(gevent)) is not None:
         running, tools = hub, _gevent_tools
     elif eventlet_is_active():
