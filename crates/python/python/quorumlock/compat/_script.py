@@ -19,7 +19,7 @@ REFUSED, HIDDEN = "?", "? ? ?"
 # Flags: `k` asks for the key after a grant, `w` after a denial; `q` also yields to its queue.
 # `u` says that the token is unique. `r` says that an ACL may forbid our own keys.
 # `s` asks for the server's run ID after a grant.
-# Returns an outcome, alone or with the key in hexadecimal and the new sighting or that run ID.
+# Returns an outcome, alone or with the percent-encoded key and the new sighting or that run ID.
 TEXT = r"""
 local key, token, ttl, expected, flags, claim = KEYS[1], unpack(ARGV)
 
@@ -50,8 +50,8 @@ end
 
 local function reply(outcome, tells_key, seen)
   if not (tells_key or seen) then return outcome end
-  local hex = tells_key and key:gsub('.', function(c) return string.format('%02x', c:byte()) end)
-  return {outcome, hex or '', seen or ''}
+  local function quote(c) return string.format('%%%02x', c:byte()) end
+  return {outcome, tells_key and (key:gsub('[^ -$&-~]', quote)) or '', seen or ''}
 end
 
 local function set(condition)
