@@ -154,7 +154,7 @@ parts=(
   'laboratory: simulations searches playground'
   'random: client_search wide_properties fuzzing'
   'mutations: planted_mutations'
-  'speed: benchmarks comparison distant grey allocations rslock_report_card python_benchmark steady_loads'
+  'speed: benchmarks comparison lone distant grey allocations rslock_report_card python_benchmark steady_loads'
   'packaging: no_crypto_provider book python_installs image each_feature oldest_rust verified_packages dependencies'
   'platforms: workflows platforms arm64'
   'newcomer: debian'
@@ -287,6 +287,7 @@ step_benchmarks() { cargo bench --no-fail-fast -p quorumlock-bench -- --check; }
 # A workspace of its own, so that the libraries it measures stay out of our lock file.
 comparison=(--manifest-path benches/comparison/Cargo.toml)
 step_comparison() { cargo run --release "${comparison[@]}" -- --check; }
+step_lone() { cargo run --release "${comparison[@]}" --bin lone -- --check; }
 step_distant() { cargo run --release "${comparison[@]}" --features postgres --bin distant -- --check; }
 step_grey() { cargo run --release "${comparison[@]}" --bin grey -- --check; }
 step_allocations() { cargo run --release "${comparison[@]}" --bin allocations -- --check; }

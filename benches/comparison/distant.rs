@@ -102,9 +102,9 @@ async fn first_locks(report: &mut Report) {
     let server = Server::start();
     let url = url_at(&server, FAR);
     let trips = first_lock(&url).await;
-    report.at_most("round trips to a first lock, a new server", trips, 9.0);
+    report.at_most("round trips to a first lock, a new server", trips, 7.0);
     let trips = first_lock(&url).await;
-    report.at_most("the same on a server in use", trips, 7.0);
+    report.at_most("the same on a server in use", trips, 5.0);
 
     let group = Group::start(2);
     let operator = Redlock::connect([group.url(0)]).await.unwrap();
@@ -112,9 +112,9 @@ async fn first_locks(report: &mut Report) {
     drop(operator);
     let url = format!("{}?replicas=2", url_at(&group[0], FAR));
     let trips = first_lock(&url).await;
-    report.at_most("the same on a group that was just admitted", trips, 10.0);
+    report.at_most("the same on a group that was just admitted", trips, 8.0);
     let trips = first_lock(&url).await;
-    report.at_most("the same on a group in use", trips, 10.0);
+    report.at_most("the same on a group in use", trips, 8.0);
 }
 
 #[tokio::main]

@@ -18,14 +18,11 @@ from quorumlock import compat
 ROUNDS = 15
 SECONDS = 0.5
 OURS, POTTERY, REDIS_PY = "quorumlock, 5 masters", "pottery, 5 masters", "redis-py, 10 s"
-COMPAT, COMPAT_WATCHED, REDIS_PY_ENDLESS = "compat, 10 s", "compat, None", "redis-py, None"
 COMPAT_REFUSED, REDIS_PY_REFUSED = "compat, refused", "redis-py, refused"
 # Lower ratios are regressions.
 LIMITS = {
     (OURS, POTTERY): 4.5,
     (OURS, REDIS_PY): 0.35,
-    (COMPAT, REDIS_PY): 0.6,
-    (COMPAT_WATCHED, REDIS_PY_ENDLESS): 0.25,
     (COMPAT_REFUSED, REDIS_PY_REFUSED): 0.6,
 }
 
@@ -56,9 +53,6 @@ def measure() -> list[dict[str, Rate]]:
         # pottery's late requests can collide with its next attempt, so no name is used twice.
         names = map(str, range(sys.maxsize))
 
-        def single(timeout: int | None, kind: type | None = None) -> AbstractContextManager[object]:
-            return clients[0].lock(next(names), timeout=timeout, lock_class=kind)
-
         def refused(kind: type | None = None) -> AbstractContextManager[object]:
             assert not clients[0].lock("busy", timeout=10, lock_class=kind).acquire(blocking=False)
             return nullcontext()
@@ -67,10 +61,7 @@ def measure() -> list[dict[str, Rate]]:
         locks = {
             OURS: lambda: redlock.lock(next(names), ttl=10),
             POTTERY: lambda: pottery.Redlock(key=next(names), masters=clients),
-            REDIS_PY: functools.partial(single, 10),
-            COMPAT: functools.partial(single, 10, compat.Lock),
-            REDIS_PY_ENDLESS: functools.partial(single, None),
-            COMPAT_WATCHED: functools.partial(single, None, compat.Lock),
+            REDIS_PY: lambda: clients[0].lock(next(names), timeout=10),
             REDIS_PY_REFUSED: refused,
             COMPAT_REFUSED: functools.partial(refused, compat.Lock),
         }

@@ -4,7 +4,6 @@ import argparse
 import asyncio
 import contextlib
 import functools
-import importlib.util
 import os
 import shutil
 import statistics
@@ -20,6 +19,7 @@ from typing import Any, NamedTuple
 import redis
 import redis.asyncio
 import uvloop
+from bench_builds import compare, import_other
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
@@ -121,16 +121,6 @@ def measure(row: Row, url: str, packages: dict[str, ModuleType]) -> list[dict[st
     return rounds[1:]  # The first one connects.
 
 
-def import_other(folder: Path) -> ModuleType:
-    """Imports another build of the package beside this one."""
-    name = f"quorumlock_{len(sys.modules)}"
-    spec = importlib.util.spec_from_file_location(name, folder / "quorumlock/__init__.py")
-    assert spec and spec.loader
-    package = sys.modules[name] = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(package)
-    return package
-
-
 def with_metrics(folder: Path) -> dict[str, ModuleType]:
     """Imports a copy of this build for each library, since metrics cannot be turned off again."""
     packages = {}
@@ -144,13 +134,6 @@ def with_metrics(folder: Path) -> dict[str, ModuleType]:
     meter = MeterProvider([InMemoryMetricReader()]).get_meter("bench")
     packages[OPENTELEMETRY].metrics.use_opentelemetry(meter)
     return packages
-
-
-def compare(rounds: list[dict[str, float]], name: str, baseline: str) -> tuple[float, str]:
-    """Returns the median ratio, and a text that also has the range."""
-    ratios = sorted(each[name] / each[baseline] for each in rounds)
-    median = statistics.median(ratios)
-    return median, f"{median:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
 
 
 def main() -> None:
