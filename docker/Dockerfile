@@ -4,7 +4,7 @@
 #
 # To have it in an image of your own: COPY --from=quorumlock /usr/local/bin/quorumlock /usr/local/bin/
 # That binary needs glibc. On Alpine, copy the static command instead: see docs/platforms.md.
-ARG RUST=rust:1.95-slim-trixie
+ARG RUST=rust:1.100-slim-trixie
 FROM ${RUST} AS build
 WORKDIR /build
 COPY . .

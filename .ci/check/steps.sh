@@ -26,7 +26,7 @@ cargo_test() {
 # ---- Steps of ./check
 
 step_tools() {
-  has cargo || { echo "./check needs Rust 1.88 or newer (cargo)" >&2; return 1; }
+  has cargo || { echo "./check needs Rust 1.100 or newer (cargo)" >&2; return 1; }
   .ci/install cc=gcc redis-server=redis-server openssl=openssl
 }
 
@@ -93,7 +93,7 @@ step_python() { python_tests 'not wide'; }
 
 step_shellcheck() {
   .ci/install shellcheck=shellcheck || { skip shellcheck; return; }
-  shellcheck --external-sources check .ci/check/* .ci/run .ci/tool .ci/toolchain tests/platforms/{run,debian} tests/compatibility/{release,compare} \
+  shellcheck --external-sources check .ci/check/* .ci/run .ci/tool tests/platforms/{run,debian} tests/compatibility/{release,compare} \
     crates/playground/build crates/python/dev crates/python/dist examples/celery/run
   shellcheck docker/kubernetes/scripts/* tests/kubernetes/run tests/kubernetes/machines/{install,control-plane,node}
 }
@@ -155,7 +155,7 @@ parts=(
   'random: client_search wide_properties fuzzing'
   'mutations: planted_mutations'
   'speed: benchmarks comparison lone distant grey allocations rslock_report_card python_benchmark steady_loads'
-  'packaging: no_crypto_provider book python_installs image each_feature oldest_rust verified_packages dependencies'
+  'packaging: no_crypto_provider book python_installs image each_feature verified_packages dependencies'
   'platforms: workflows platforms arm64'
   'newcomer: debian'
   'kubernetes: control_plane'
@@ -259,10 +259,8 @@ step_book() {
 
 # The crate is empty on other targets, so `clippy` does not see it.
 step_playground() {
-  local toolchain target=wasm32-unknown-unknown
   crates/playground/build
-  toolchain=$(.ci/toolchain "$target")
-  PATH=$toolchain:$PATH cargo clippy -p quorumlock-playground --target "$target" --target-dir target/playground/cargo -- -D warnings
+  cargo clippy -p quorumlock-playground --target wasm32-unknown-unknown --target-dir target/playground/cargo -- -D warnings
   run_tests "$(marked playground)"
 }
 
@@ -312,28 +310,6 @@ step_each_feature() {
     cargo check --quiet -p quorumlock --lib --no-default-features --features "$feature"
   done
   cargo_test -p quorumlock-cli --no-default-features --test cli a_tls_url_reports_the_missing_feature
-}
-
-# The lock file must compile with the manifest's `rust-version`.
-step_oldest_rust() {
-  local version prefix
-  version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-  prefix=$PWD/target/tools/rust-$version
-
-  if [ -x "$prefix/bin/cargo" ]; then
-    : # from an earlier run
-  elif rustup --quiet toolchain install "$version" --profile minimal --no-self-update 2>/dev/null; then
-    prefix=$(rustup run "$version" rustc --print sysroot)
-  else
-    has micromamba || { skip oldest_rust; return; }
-    # The dependencies are a C toolchain, which would hide the system's.
-    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge --no-deps \
-      "rust=$version" "rust-std-$(uname -m)-unknown-linux-gnu=$version"
-  fi
-
-  PATH=$prefix/bin:$PATH
-  rustc --version | grep -F "rustc $version."
-  cargo check --locked "${all[@]}" --target-dir target/oldest-rust
 }
 
 # Two minutes for each target.

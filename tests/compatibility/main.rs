@@ -5,7 +5,6 @@
 //! `QUORUMLOCK_RECORD=1`. The command's side, and later releases, are in
 //! `crates/cli/tests/cli/compatibility`.
 #![cfg(all(feature = "postgres", feature = "serde"))]
-#![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
 mod dump;
 #[path = "../support/mod.rs"]

@@ -4,11 +4,6 @@
 //! `sqlx.rs` PostgreSQL advisory locks. Each library takes both roles, holder and contender.
 //! `old_lock_file.rs` installs ours beside old versions of its dependencies.
 #![cfg(feature = "client")]
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "what is not as expected fails the test"
-)]
 
 mod driver;
 mod old_lock_file;

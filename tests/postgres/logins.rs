@@ -7,7 +7,6 @@ use quorumlock::postgres::tokio_postgres::NoTls;
 use quorumlock::postgres::tokio_postgres::tls::{MakeTlsConnect, NoTlsStream};
 use quorumlock::postgres::{Locks, Socket};
 use quorumlock_masters::{Postgres, Rule};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use tokio::task::JoinSet;
@@ -23,9 +22,9 @@ struct Gate {
 impl MakeTlsConnect<Socket> for Gate {
     type Stream = NoTlsStream;
     type TlsConnect = NoTls;
-    type Error = Infallible;
+    type Error = !;
 
-    fn make_tls_connect(&mut self, _: &str) -> Result<NoTls, Infallible> {
+    fn make_tls_connect(&mut self, _: &str) -> Result<NoTls, !> {
         self.logins.fetch_add(1, SeqCst);
         let is_open = || !self.is_closed.load(SeqCst);
         assert!(quorumlock_masters::eventually(secs(30), is_open));

@@ -3,11 +3,6 @@
 //! Tests share one server, with a database each. Those that stop or restart a server start their
 //! own.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a helper that cannot do its work fails its test"
-)]
-
 mod barriers;
 mod cancelled_statement;
 mod checks;

@@ -1,5 +1,4 @@
 //! Unsupported setups and input are rejected with a cause and a remedy.
-#![expect(clippy::panic, reason = "another answer fails the test")]
 
 use crate::support::completes;
 use crate::{locks, ms};

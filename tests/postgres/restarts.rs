@@ -1,5 +1,4 @@
 //! A restarted server is quarantined until earlier holders must have noticed their loss.
-#![expect(clippy::panic, reason = "another answer fails the test")]
 
 use crate::promotion::{
     LONGER_THAN_QUARANTINE, ROLES, assert_no_overlap, assert_no_quarantine, connect_relayed,

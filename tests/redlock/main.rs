@@ -4,12 +4,6 @@
 //! `case_08` a regression case in `tests/repository/cases.md`. M1 is the first master, at index 0.
 //! A `Fleet` is a set of real servers, and a `Network` puts a fault-injecting `Relay` in front of each; both are
 //! in `crates/masters`. `fixture.rs` has the time limits and the ways to connect.
-#![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "test helpers fail by panicking"
-)]
 
 mod acquire;
 

@@ -4,7 +4,6 @@ use crate::files::root;
 use std::process::Command;
 
 /// One line for each crate: its name, its version and its features.
-#[expect(clippy::expect_used, reason = "a test panics on failure")]
 fn tree(features: &str) -> Vec<String> {
     let options = "tree --offline -p quorumlock --edges normal --prefix none --format";
     let output = Command::new(env!("CARGO"))

@@ -1,9 +1,4 @@
 //! Reading the repository's files: sources without their comments, manifests by section.
-#![expect(
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test that cannot read its input has failed"
-)]
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -3,10 +3,6 @@
 //! By default, checks that each mutation applies and that its tests exist. With `--ignored`,
 //! applies each to a copy, where all its tests must fail. `QUORUMLOCK_PLANT=FILE` selects one
 //! source file.
-#![expect(
-    clippy::expect_used,
-    reason = "a test that cannot do its work has failed"
-)]
 
 use crate::documents::{backticked, rows_below};
 use crate::files::{read, report, root, sources};

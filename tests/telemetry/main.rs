@@ -2,11 +2,6 @@
 //!
 //! The subscriber and recorder are global, so tests run serially. Each ends with `close`, which
 //! flushes telemetry.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test that cannot go on has failed"
-)]
 
 mod categories;
 mod counts;

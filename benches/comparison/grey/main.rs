@@ -13,7 +13,6 @@ use path::{Direction, Path};
 use quorumlock::quorum::probe_master;
 use quorumlock_bench::{Report, percentile};
 use quorumlock_masters::{Fleet, Server};
-use std::convert::Infallible;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +58,7 @@ enum Fault {
 }
 
 impl Fault {
-    async fn inject(self, server: &Server, path: &Path) -> Infallible {
+    async fn inject(self, server: &Server, path: &Path) -> ! {
         match self {
             Self::Dead => server.kill(),
             Self::Path(requests, replies) => path.impair(requests, replies),

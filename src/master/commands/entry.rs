@@ -87,10 +87,8 @@ pub(crate) fn read_locks(keys: &[Key], ledger: Option<&[u8]>, out: &mut Vec<Cmd>
 /// Reduces the replies to [`read_locks`] to those of [`read`], as if no key had been evicted.
 pub(crate) fn with_evicted(count: usize, mut replies: impl Iterator<Item = Value>) -> Vec<Value> {
     let mut values = Vec::from_iter(replies.by_ref().take(2 * count));
-    for (pair, listed) in values
-        .chunks_exact_mut(2)
-        .zip(ledger::parse_entries(replies))
-    {
+    let (pairs, _) = values.as_chunks_mut::<2>();
+    for (pair, listed) in pairs.iter_mut().zip(ledger::parse_entries(replies)) {
         match listed {
             _ if pair[0] != Value::Nil && pair[1] != Value::Int(-2) => {}
             Ok(None) => {}

@@ -19,7 +19,6 @@ use crate::sys::fork::LeakOnFork;
 use crate::sys::{clock, lock, random};
 use crate::telemetry::{AcquireTrace, Purpose, Votes, long_wait};
 use futures_util::TryFutureExt;
-use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -592,10 +591,10 @@ fn late_request() -> Fault {
 }
 
 /// Runs beside a wait, which may be in the local queue or in a long statement when the warning is due.
-async fn warn_of_nested_read(request: &Request, id: LockId, first: Answer) -> Infallible {
+async fn warn_of_nested_read(request: &Request, id: LockId, first: Answer) -> ! {
     let pool = &request.pool;
     if !(cfg!(feature = "tracing") && request.shared) {
-        return pending().await;
+        pending::<!>().await;
     }
     loop {
         sleep(NESTED_READ_PATIENCE).await;
@@ -608,7 +607,7 @@ async fn warn_of_nested_read(request: &Request, id: LockId, first: Answer) -> In
                 "still waiting for {}: {NESTED_READ}",
                 crate::error::names::Names(Some(&request.key.resources()))
             );
-            return pending().await;
+            pending::<!>().await;
         }
     }
 }

@@ -16,7 +16,6 @@ use crate::postgres::lock::commit::commit;
 use crate::postgres::lock::state::LockState;
 use crate::postgres::session::Session;
 use crate::quorum::{Loss, MAX_CLOCK_LEAD};
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -168,7 +167,7 @@ impl Record {
 
     /// Without PL/pgSQL, only a cancellation ends a commit's wait for a standby. The backend would
     /// otherwise keep the lock even after its connection is closed.
-    async fn cancel_after(&self, limit: Duration) -> Infallible {
+    async fn cancel_after(&self, limit: Duration) -> ! {
         if !self.state.session.has_plpgsql {
             sleep(limit).await;
             let sql = &format!("SELECT pg_cancel_backend({})", self.state.session.pid);

@@ -9,7 +9,6 @@ use futures_util::FutureExt;
 use quorumlock::postgres::Locks;
 use quorumlock::{Job, Period, PeriodState, Released};
 use quorumlock_masters::{Close, Postgres, Relay};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::task::JoinSet;
@@ -99,7 +98,7 @@ async fn an_absent_standby_is_named_and_stops_only_an_at_most_once_job() {
         let locks = Locks::connect(server.url()).await.unwrap();
         let lock = locks.lock("job").ttl(secs(6));
 
-        let work = async |_| Ok::<_, Infallible>(());
+        let work = async |_| Ok::<_, !>(());
         let Ok(run) = lock.clone().while_held_once(day(1), work).await.unwrap();
         let text = run.unwrap().record_error.unwrap().to_string();
         assert!(

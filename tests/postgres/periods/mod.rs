@@ -10,7 +10,6 @@ use crate::{client, locks};
 use quorumlock::postgres::{Key, Lock, Locks};
 use quorumlock::{Error, Job, Period};
 use quorumlock_masters::Postgres;
-use std::convert::Infallible;
 use std::time::SystemTime;
 use tokio::task::JoinSet;
 
@@ -22,7 +21,7 @@ pub(crate) fn day(number: u64) -> Period {
 
 /// Returns whether the job ran. If it did, its record must be confirmed.
 pub(crate) async fn runs(lock: Lock, period: Period) -> Result<bool, Error> {
-    let work = async |_| Ok::<_, Infallible>(());
+    let work = async |_| Ok::<_, !>(());
     let Ok(run) = lock.while_held_once(period, work).await?;
     let record_error = run.as_ref().and_then(|run| run.record_error.as_ref());
     assert!(record_error.is_none(), "{record_error:?}");

@@ -4,7 +4,6 @@ use super::{day, runs};
 use quorumlock::postgres::Locks;
 use quorumlock::{Error, ErrorKind};
 use quorumlock_masters::Postgres;
-use std::convert::Infallible;
 
 /// The name needs quotes in SQL.
 const ROLE: &str = "\"cron-App\"";
@@ -27,7 +26,7 @@ async fn refusal(server: &Postgres, locks: &Locks, kind: ErrorKind) -> Error {
         let mut has_run = false;
         let work = async |_| {
             has_run = true;
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         };
         let result = locks.lock("job").while_held_once(period, work).await;
         assert!(!has_run, "{result:?}");

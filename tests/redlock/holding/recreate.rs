@@ -47,8 +47,8 @@ async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
         set.connection, proof.connection,
         "recreated outside a round"
     );
-    for index in 0..2 {
-        let sets = network.relays[index].log_of("SET");
+    for relay in &network.relays[..2] {
+        let sets = relay.log_of("SET");
         assert!(
             sets.is_empty(),
             "a master that has the key was sent {sets:?}"

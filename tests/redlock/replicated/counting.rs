@@ -35,7 +35,8 @@ fn a_primary_that_regains_its_majority_is_quarantined() {
         // The promoted replica dies or returns too. The client stays connected, or is new.
         for (returning, is_running) in [(&[2][..], true), (&[2, 1], false)] {
             let (group, ttl) = (counting(&Server::builder()), secs(60));
-            let running = Some(admitted(&group.url(0), ttl).await).filter(|_| is_running);
+            let first = admitted(&group.url(0), ttl).await;
+            let running = is_running.then_some(first);
             group.promote(1);
             let rival = acquire(&admitted(&group.url(1), ttl).await, "a").await;
             for replica in returning {

@@ -2,10 +2,6 @@
 //!
 //! Every `import` statement counts, also in a function or under `TYPE_CHECKING`. The reader relies on
 //! ruff's layout, which gives each statement its own line and wraps a long one in parentheses.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot read its input has failed"
-)]
 
 use super::{Importer, check};
 use crate::files::{File, files_with};

@@ -2,10 +2,6 @@
 //!
 //! Every path that starts with `crate::` or `super::` is an import, in a `use` or elsewhere. The
 //! reader relies on rustfmt's indentation to find the end of an inline module.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot read its input has failed"
-)]
 
 use super::{Importer, check};
 use crate::files::{File, sources};

@@ -2,7 +2,6 @@
 //!
 //! `--wait` counts from the start of the subcommand, so it includes connecting.
 
-use std::convert::Infallible;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -123,7 +122,7 @@ impl Waiting {
         }
     }
 
-    async fn print_progress(&self) -> Infallible {
+    async fn print_progress(&self) -> ! {
         let mut due = FIRST_PROGRESS;
         loop {
             clock::until(self.began.after(due)).await;

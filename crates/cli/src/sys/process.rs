@@ -1,6 +1,5 @@
 //! This process and its relatives: starting this binary again, reaping, and reading /proc.
 
-use std::convert::Infallible;
 use std::process::Command;
 
 use procfs_core::FromRead;
@@ -17,7 +16,7 @@ pub(crate) fn reap() -> impl Iterator<Item = (Pid, WaitStatus)> {
 ///
 /// # Cancel safety
 /// Cancel safe.
-pub(crate) async fn keep_reaping() -> Infallible {
+pub(crate) async fn keep_reaping() -> ! {
     if let Ok(mut exits) = signal(SignalKind::child()) {
         reap().for_each(drop);
         while exits.recv().await.is_some() {

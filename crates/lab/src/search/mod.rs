@@ -179,7 +179,7 @@ pub(crate) fn search_seeds(
         loop {
             let advance = |from: u64| Some(from.saturating_add(BLOCK));
             let (Ok(from) | Err(from)) =
-                next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance);
+                next.try_update(Ordering::Relaxed, Ordering::Relaxed, advance);
             if from >= end.load(Ordering::Relaxed) {
                 return;
             }

@@ -10,8 +10,6 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use rustix::fs::FlockOperation;
-
 use crate::start::StartError;
 
 /// The arguments of `initdb`. The data directory follows the last one.
@@ -151,7 +149,7 @@ pub(crate) fn make(programs: &Programs, user: User, folder: &Path) -> Result<(),
     let cached = cache_dir.join(format!("postgres-{}-{}", programs.version()?, user.uid));
     // Test binaries start concurrently, and only one should fill the cache.
     let guard = File::create(cache_dir.join("postgres.lock"))?;
-    rustix::fs::flock(&guard, FlockOperation::LockExclusive).map_err(io::Error::from)?;
+    guard.lock()?;
     if !cached.join("PG_VERSION").is_file() {
         initdb(programs, user, folder)?;
         let partial = cached.with_extension("new");

@@ -1,6 +1,5 @@
 //! Accepts client connections, pairs each with an upstream connection, and closes them on demand.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,7 +104,7 @@ async fn connection(
 }
 
 /// On request, closes only the client's side. Its queued requests can still be delivered.
-async fn strand(id: u64, client: &TcpStream, mut rules: watch::Receiver<Rules>) -> Infallible {
+async fn strand(id: u64, client: &TcpStream, mut rules: watch::Receiver<Rules>) -> ! {
     if rules
         .wait_for(|rules| rules.stranded_through >= id)
         .await

@@ -59,7 +59,7 @@ impl<'a> Copier<'a> {
 
         let mut records = Vec::new();
         // Each counter has two replies: to GET and to PTTL.
-        for (index, reply) in replies.chunks_exact(2).enumerate() {
+        for (index, reply) in replies.as_chunks::<2>().0.iter().enumerate() {
             let with_remedy = |fault: Fault| {
                 // A counter that this user may not read needs no correction.
                 if fault.kind() == FaultKind::NoPermission {

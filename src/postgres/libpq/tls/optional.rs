@@ -13,7 +13,6 @@ use crate::master::{Fault, FaultKind, Reason};
 use crate::postgres::fault::from_postgres;
 use crate::postgres::libpq::login::{LoggedIn, Login, Opened, is_refusal, may_require_tls};
 use crate::postgres::libpq::transport::{Connection, Handshake, Socket, Target};
-use std::convert::Infallible;
 use std::future::{Ready, ready};
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::tls::{TlsConnect, TlsStream};
@@ -145,8 +144,8 @@ struct Established;
 
 impl<S: TlsStream + Unpin> TlsConnect<S> for Established {
     type Stream = S;
-    type Error = Infallible;
-    type Future = Ready<Result<S, Infallible>>;
+    type Error = !;
+    type Future = Ready<Result<S, !>>;
 
     fn connect(self, stream: S) -> Self::Future {
         ready(Ok(stream))

@@ -94,7 +94,7 @@ fn by_precedence(lists: Vec<List>) -> Result<Vec<List>, String> {
     let now = clock::wall();
     let mut ranked = Vec::new();
     for list in lists {
-        let fields = CertificateList::from_der(&list)
+        let fields = <CertificateList>::from_der(&list)
             .map_err(unusable)?
             .tbs_cert_list;
         let issued = fields.this_update.to_system_time();
@@ -119,7 +119,7 @@ fn unusable(error: impl std::fmt::Display) -> String {
 
 fn is_intermediate(der: &CertificateDer<'_>) -> bool {
     x509_cert::Certificate::from_der(der)
-        .is_ok_and(|cert| cert.tbs_certificate.issuer != cert.tbs_certificate.subject)
+        .is_ok_and(|cert| cert.tbs_certificate().issuer() != cert.tbs_certificate().subject())
 }
 
 /// Unlike libpq, refuses a list that it cannot read.

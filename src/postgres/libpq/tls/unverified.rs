@@ -71,7 +71,7 @@ impl ServerCertVerifier for AnyCertificate {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let key = x509_cert::Certificate::from_der(cert)
-            .and_then(|cert| cert.tbs_certificate.subject_public_key_info.to_der());
+            .and_then(|cert| cert.tbs_certificate().subject_public_key_info().to_der());
         match key {
             Ok(key) => crypto::verify_tls13_signature_with_raw_key(
                 message,

@@ -12,7 +12,7 @@ fn stdout_of(program: &str, args: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// `1.88` equals `1.88.0`. A package without an MSRV accepts any version.
+/// `1.100` equals `1.100.0`. A package without an MSRV accepts any version.
 fn version(package: &Value) -> Vec<u32> {
     let text = package["rust_version"].as_str().unwrap_or("0");
     let mut parts: Vec<u32> = text.split('.').map(|part| part.parse().unwrap()).collect();

@@ -3,7 +3,6 @@
 //! It listens on loopback, keeps no state and reads no files. Checking `Host` defeats DNS rebinding,
 //! and checking `Origin` keeps other sites from using it. Simulations run one at a time.
 
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -68,7 +67,7 @@ pub(super) fn serve(port: u16, json: bool) -> Result<Answer, Failure> {
     })
 }
 
-async fn respond(request: Request<Incoming>) -> Result<Response<String>, Infallible> {
+async fn respond(request: Request<Incoming>) -> Result<Response<String>, !> {
     let (status, content_type, body) = match route(request).await {
         Ok((content_type, body)) => (StatusCode::OK, content_type, body),
         Err((status, message)) => (status, "text/plain; charset=utf-8", message),
