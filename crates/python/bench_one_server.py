@@ -111,7 +111,7 @@ def measure(row: Row, url: str, packages: dict[str, ModuleType]) -> list[dict[st
             redlock = stack.enter_context(package.Redlock(url))
             rival = Rival(name, functools.partial(redlock.lock, ttl=TTL))
             if name in (PROMETHEUS, OPENTELEMETRY):
-                rival = rival._replace(flush=package._reporter.flush)
+                rival = rival._replace(flush=package._diagnostics._reporter.flush)
             rivals.append(rival)
 
         rounds = []
