@@ -13,9 +13,10 @@ mod postgres;
 mod prefixed;
 mod recovery;
 mod stored;
+mod upgrade;
 
 use crate::support::{program, words};
-use quorumlock_masters::{Fleet, Server};
+use quorumlock_masters::{Fleet, Server, ServerBuilder};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -107,12 +108,16 @@ fn released() -> Command {
     program(&path)
 }
 
-/// Starts masters that have the last release's ACL users, beside an unrestricted default user.
-fn fleet_with_users(count: usize) -> Fleet {
+/// A server that has the last release's ACL users, beside an unrestricted default user.
+fn server_with_users() -> ServerBuilder {
     let acl = released_acl("users.conf");
     let users = acl.lines().filter(|line| !line.starts_with("user default"));
     let options: String = users.flat_map(|user| [" --", user]).collect();
-    Fleet::with(count, |_| Server::builder().args(words(&options))).unwrap()
+    Server::builder().args(words(&options))
+}
+
+fn fleet_with_users(count: usize) -> Fleet {
+    Fleet::with(count, |_| server_with_users()).unwrap()
 }
 
 /// Makes a command log in as one of the released ACL users.
