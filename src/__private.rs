@@ -9,7 +9,7 @@ pub use crate::engine::Clearance;
 pub use crate::lock::settings;
 pub use crate::master::commands::entry::Removed;
 pub use crate::master::commands::ledger::LEDGER_ACL;
-pub use crate::master::{Reason, keyspace, layout};
+pub use crate::master::{Reason, Text, keyspace, layout};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::front_ends::*;
 #[cfg(feature = "postgres")]

@@ -207,9 +207,10 @@ step_other_postgres() {
   done
 }
 step_no_crypto_provider() {
-  local built=${CARGO_TARGET_DIR:-target}/debug
+  local built=${CARGO_TARGET_DIR:-target}/debug dependencies
   cargo build -p quorumlock --lib --features tls,postgres
-  rustc --edition 2024 --extern "quorumlock=$built/libquorumlock.rlib" -L "$built/deps" -o "$state/program" tests/servers/no_provider.rs
+  dependencies=("$built"/build/*/*/out)
+  rustc --edition 2024 --extern "quorumlock=$built/libquorumlock.rlib" "${dependencies[@]/#/-Ldependency=}" -o "$state/program" tests/servers/no_provider.rs
   "$state/program"
 }
 step_delayed_master() {

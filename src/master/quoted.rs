@@ -1,6 +1,7 @@
 //! Quotes another client's text for a message.
 
 use std::fmt::{self, Write};
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 /// Displays text like `{:?}`, but keeps the combining marks and joiners that scripts such as
 /// Devanagari, Thai and Persian are written with.
@@ -15,8 +16,8 @@ impl fmt::Display for Quoted<'_> {
                 // A mark in the first place would merge with the quote.
                 _ if index == 0 => c.escape_debug().fmt(f)?,
                 '\u{200c}' | '\u{200d}' => f.write_char(c)?,
-                // `str::escape_debug` escapes a combining mark only at the start, hence the space.
-                _ => (format!(" {c}").escape_debug().skip(1)).try_for_each(|c| f.write_char(c))?,
+                _ if c.general_category_group() == GeneralCategoryGroup::Mark => f.write_char(c)?,
+                _ => c.escape_debug().fmt(f)?,
             }
         }
         f.write_char('"')
@@ -24,7 +25,7 @@ impl fmt::Display for Quoted<'_> {
 }
 
 /// Debugs a resource name or prefix as a string, or as escaped bytes if it is not UTF-8.
-pub(crate) struct Text<'a>(pub(crate) &'a [u8]);
+pub struct Text<'a>(pub &'a [u8]);
 
 impl fmt::Debug for Text<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -8,7 +8,11 @@ use std::process::Command;
 pub(crate) fn example(name: &str) -> PathBuf {
     const HINT: &str = "the example is missing or stale: run the tests without --test";
     let test = std::env::current_exe().unwrap();
-    let binary = test.ancestors().nth(2).unwrap().join("examples").join(name);
+    let mut folders = test.ancestors().map(|folder| folder.join("examples"));
+    let binary = folders
+        .find(|folder| folder.is_dir())
+        .expect(HINT)
+        .join(name);
     let modified = |path: &Path| {
         path.metadata()
             .and_then(|file| file.modified())

@@ -6,7 +6,7 @@ use crate::operation::Operation;
 use crate::process::{ProcessLocal, is_exiting, runtime};
 use crate::status::unix_time;
 use pyo3::prelude::*;
-use quorumlock::__private::{age_past_ttl, show_resource};
+use quorumlock::__private::{Text, age_past_ttl, show_resource};
 use quorumlock::guarded::Proof;
 use quorumlock::{Period, Released, any};
 use std::sync::Arc;
@@ -217,11 +217,7 @@ fn loss(held: &any::Held) -> Option<Failure> {
 fn lost(held: &any::Held, reason: &str) -> Failure {
     let resource = match held {
         any::Held::Postgres(held) => show_resource(held),
-        // Unlike `{:?}`, this leaves the combining marks of Hindi or Thai readable.
-        _ => {
-            let name = String::from_utf8_lossy(held.resource());
-            format!("\"{}\"", name.escape_debug())
-        }
+        _ => format!("{:?}", Text(held.resource())),
     };
     Failure::new(
         "LockLost",

@@ -28,6 +28,13 @@ def test_loss_is_reported_once_while_the_body_runs(memory, key, logged, caplog):
     assert sum(key in record.getMessage() for record in caplog.records) == 1
 
 
+def test_loss_names_the_lock_with_its_combining_marks(memory):
+    name = "สำรองข้อมูล"
+    with pytest.raises(LockLost, match=name), memory.lock(name) as held:
+        memory.steal(name)
+        held.check()
+
+
 @pytest.mark.parametrize("form", ["release", "release_async", "block"])
 def test_loss_found_by_the_release_is_reported(redlock, fleet, key, logged, form):
     losses = queue.Queue()
