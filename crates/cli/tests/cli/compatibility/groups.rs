@@ -123,7 +123,7 @@ fn recorded_links_reveal_that_all_were_replaced() {
 }
 
 /// Runs the commands of `acl`, which create the user `app`.
-fn create_user(servers: &[Server], acl: &str) {
+pub(super) fn create_user(servers: &[Server], acl: &str) {
     for line in acl.lines() {
         for server in servers {
             server.command(&words(line)).unwrap();

@@ -4,10 +4,10 @@
 //! In stage N, the first N clients use this binary. A stage ends when every client has made
 //! progress in it, and the clients do not stop between stages.
 
-use super::groups::PREFIX;
+use super::groups::{PREFIX, create_user};
 use super::stored::PERIOD;
 use super::{released, released_acl, server_with_users};
-use crate::support::{PATIENCE, Said, WAIT_LIMIT, bare, output, run, words};
+use crate::support::{PATIENCE, Said, WAIT_LIMIT, bare, output, run};
 use quorumlock_masters::{Cluster, Fleet, Group, SentinelGroup, Server, Stopwatch};
 use std::fs;
 use std::process::Command;
@@ -45,8 +45,8 @@ fn clients_are_upgraded_on_three_masters() {
 fn clients_are_upgraded_with_sentinel() {
     let group = Group::with(2, &Server::builder().undeclared());
     let group = SentinelGroup::around(group, &Server::builder());
-    apply_acl(&group, "group.acl");
-    apply_acl(group.sentinels(), "sentinel.acl");
+    create_user(&group, &released_acl("group.acl"));
+    create_user(group.sentinels(), &released_acl("sentinel.acl"));
 
     let url = group.url() + "&sentinel_username=app&sentinel_password=PASSWORD";
     upgrade(&Deployment::new(
@@ -61,7 +61,7 @@ fn clients_are_upgraded_with_sentinel() {
 #[ignore = "long: release_binary"]
 fn clients_are_upgraded_in_a_cluster() {
     let cluster = Cluster::with(2, &Server::builder().undeclared());
-    apply_acl(&cluster, "cluster.acl");
+    create_user(&cluster, &released_acl("cluster.acl"));
 
     let primary = std::slice::from_ref(&cluster[cluster.primary(PREFIX)]);
     upgrade(&Deployment::new(
@@ -81,14 +81,6 @@ fn upgrade_on_masters(count: usize) {
         "locks:",
         &fleet,
     ));
-}
-
-fn apply_acl(servers: &[Server], name: &str) {
-    for line in released_acl(name).lines() {
-        for server in servers {
-            server.command(&words(line)).unwrap();
-        }
-    }
 }
 
 fn upgrade(deployment: &Deployment<'_>) {
