@@ -6,6 +6,8 @@ import logging
 import os
 import queue
 import signal
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -26,6 +28,18 @@ def test_loss_is_reported_once_while_the_body_runs(memory, key, logged, caplog):
         assert logged(key, "was lost").levelname == "WARNING"
     assert losses.empty()
     assert sum(key in record.getMessage() for record in caplog.records) == 1
+
+
+def test_loss_is_logged_if_the_process_ends_before_the_monitor_looks():
+    code = """
+import quorumlock.testing
+quorumlock._diagnostics._monitor.TICK_MS = 600_000
+memory = quorumlock.testing.InMemory()
+held = memory.lock("k").acquire()
+memory.steal("k")
+"""
+    ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert ended.stderr.count('the lock on "k" was lost') == 1
 
 
 def test_loss_names_the_lock_with_its_combining_marks(memory):

@@ -167,6 +167,7 @@ def _drain_all() -> None:
         _monitor.stop(deadline=0)
         return
 
+    _monitor.report_losses()
     deadline = _clock.monotonic() + _EXIT_SECONDS
     for reference in _connections.valuerefs():
         if connection := reference():

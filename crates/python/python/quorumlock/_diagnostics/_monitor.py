@@ -165,7 +165,7 @@ class Watch:
     def await_end(self) -> None:
         if not self._ended:
             self._ended = self.guard.ended()
-            self._monitor.when_ready(self._ended, self._handle_end)
+            self._monitor.when_ready(self._ended, self.handle_end)
 
     def stop(self) -> None:
         self._holder = None
@@ -209,7 +209,7 @@ class Watch:
                 self.request,
             )
 
-    def _handle_end(self, _: object, error: Error | None) -> None:
+    def handle_end(self, _: object, error: Error | None) -> None:
         self.stop()
         if isinstance(error, LockLost):
             self.report(error)
@@ -384,6 +384,14 @@ def monitor() -> Monitor:
 
 def is_running() -> bool:
     return os.getpid() in _monitors
+
+
+def report_losses() -> None:
+    """For a process that exits before the monitor's next tick."""
+    if found := _monitors.get(os.getpid()):
+        for watch in found.watches.copy():
+            if failure := watch.guard.loss():
+                watch.handle_end(None, from_native(failure))
 
 
 def stop(deadline: float) -> None:
