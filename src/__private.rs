@@ -24,6 +24,12 @@ pub fn without_ledger(mut builder: crate::Builder) -> crate::Builder {
     builder
 }
 
+/// Makes a handle that only judges external locks. It must know that before it first reads a marker.
+pub fn as_observer(mut builder: crate::Builder) -> crate::Builder {
+    builder.is_observer = true;
+    builder
+}
+
 /// How long a lock has been held, once that is a whole TTL.
 pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<std::time::Duration> {
     let now = crate::sys::clock::now();

@@ -1,16 +1,12 @@
 //! Serves Python's `compat`, which sets and deletes its keys through redis-py.
 
 use super::builder::Builder;
-use super::guard::Guard;
 use super::handle::Redlock;
 use super::maintenance::Restarts;
-use super::parts::Parts;
 use crate::engine::{Clearance, RelayedReading, Sighting};
 use crate::error::Error;
 use crate::quorum::{Marker, Process};
 use crate::sys::clock;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Redlock {
@@ -41,24 +37,6 @@ impl Redlock {
             marker: Marker::parse(marker.as_bytes()).ok(),
         };
         self.core().clearance(Box::new((sighting, earlier))).await
-    }
-
-    /// As [`adopt`](Self::adopt) without its round trip, for a lock that the caller set at most `age`
-    /// ago. The caller must know that this handle's socket can extend it.
-    ///
-    /// # Errors
-    /// The parts are invalid, or the handle was closed.
-    #[doc(hidden)]
-    pub fn assume(&self, parts: &Parts, age: Duration) -> Result<Guard, Error> {
-        let state = self.prepare_adoption(parts)?(clock::now().minus(age));
-        state.watch();
-        Ok(Guard::new(Arc::clone(self.engine()), state))
-    }
-
-    /// A number that changes whenever this handle loses or replaces a socket.
-    #[doc(hidden)]
-    pub fn disconnects(&self) -> u64 {
-        self.core().disconnects.load(Ordering::Relaxed)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::error::Error;
 #[cfg(doc)]
 use crate::error::ErrorKind;
 use crate::master::{Key, Keys, MasterAddress};
-use crate::quorum::{Hold, Moment, bounded_name, bounded_set};
+use crate::quorum::{Hold, bounded_name, bounded_set};
 use crate::sys::fork::leak_on_fork;
 use crate::sys::{clock, lock};
 use crate::telemetry::Stats;
@@ -187,32 +187,21 @@ impl Redlock {
     /// # Ok(()) }
     /// ```
     pub async fn adopt(&self, parts: Parts) -> Result<Guard, Error> {
-        let state_since = self.prepare_adoption(&parts)?;
-        self.core().reachable().await?;
-        // This validity is assumed only until the first extension confirms it.
-        Guard::adopt(Arc::clone(&self.engine), state_since(clock::now())).await
-    }
-
-    /// Validates `parts`, and returns what makes their state from the start of their lease.
-    pub(super) fn prepare_adoption(
-        &self,
-        parts: &Parts,
-    ) -> Result<impl FnOnce(Moment) -> Arc<LockState>, Error> {
+        self.core().check_open()?;
         let core = self.core();
-        core.check_open()?;
         let resources = names(parts.resources());
         let keys = core.keys_of(&resources)?;
         let fences = parts.fences_checked()?;
         let lease = core.lease(core.ttl(parts.requested_ttl()))?;
         let claim = core.claim_by_token(keys, parts.token(), lease.ttl())?;
         claim.adopted.store(true, Ordering::Relaxed);
-
-        Ok(move |since| {
-            let hold = Hold::begin(lease, lease.valid_until(since), true, None, since);
-            let mut state = LockState::new(core, resources, claim, hold, since);
-            state.fences = fences;
-            Arc::new(state)
-        })
+        core.reachable().await?;
+        // This validity is assumed only until the first extension confirms it.
+        let now = clock::now();
+        let hold = Hold::begin(lease, lease.valid_until(now), true, None, now);
+        let mut state = LockState::new(core, resources, claim, hold, now);
+        state.fences = fences;
+        Guard::adopt(Arc::clone(&self.engine), Arc::new(state)).await
     }
 
     /// Releases a lock by its owner token, from any process. Keys with another token are left

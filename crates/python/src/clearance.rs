@@ -41,10 +41,6 @@ impl Clearance {
         Some(self.0.quarantine()?.as_secs_f64())
     }
 
-    fn identifies_database(&self) -> bool {
-        self.0.identifies_database()
-    }
-
     fn is_waived(&self) -> bool {
         self.0.is_waived()
     }

@@ -427,12 +427,13 @@ def test_greenlets_keep_their_tokens_if_gevent_patches_late(program, server):
     """).finish()
 
 
-@pytest.mark.parametrize("timeout", [30, None])
-def test_scripts_of_a_cycle_and_a_refused_try(timeout):
+@pytest.mark.parametrize(("timeout", "scripts"), [(30, 3), (None, 5)])
+def test_scripts_of_a_cycle_and_a_refused_try(timeout, scripts):
+    """The watchdog adopts a lock with a pipeline of two."""
     with servers.redis() as server, compat.Redis.from_url(server.url) as client:
         for _ in range(2):  # The first one connects.
             client.config_resetstat()
             with client.lock("k", timeout=timeout):
                 assert not client.lock("k", timeout=timeout).acquire(blocking=False)
         stats = client.info("commandstats")
-        assert sum(each["calls"] for name, each in stats.items() if "eval" in name) == 3
+        assert sum(each["calls"] for name, each in stats.items() if "eval" in name) == scripts

@@ -1,37 +1,19 @@
-"""When a compatible lock without a timeout starts its watchdog without asking the server."""
+"""The native clients of a compatible lock: when they start, and what they may rely on."""
 
-import asyncio
+import contextlib
 
 import pytest
 import redis
-import redis.asyncio
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
-import quorumlock
 import servers
-from quorumlock import compat
+from quorumlock import Error, compat
+from quorumlock._options._request import Request
+from quorumlock._runtime._wait import wait
+from quorumlock.compat import _mirror, _server
 
 MARKER = "quorumlock:member"
-NAMES = ["plain", "50%25 and %", "größe", b"\xff\x00\n"]
-
-
-def extensions(client):
-    """The scripts that native clients have sent. redis-py sends only their hashes."""
-    return client.info("commandstats").get("cmdstat_eval", {}).get("calls", 0)
-
-
-def is_confirmed(client, name="next"):
-    """Whether a lock waits for an extension by the native client."""
-    before = extensions(client)
-    with client.lock(name):
-        assert client.ttl(name) > 0
-        return extensions(client) > before
-
-
-def prove(client):
-    """Takes locks until one needs no confirmation, after the roll call has changed the marker."""
-    assert is_confirmed(client)
-    servers.wait_until(lambda: client.get(MARKER).startswith(b"member"))
-    servers.wait_until(lambda: not is_confirmed(client))
 
 
 @pytest.fixture
@@ -42,83 +24,81 @@ def own():
 
 
 @pytest.fixture
-def client(own):
-    with compat.Redis.from_url(own.url) as client:
-        prove(client)
+def admin(own):
+    with redis.Redis.from_url(own.url) as client:
         yield client
 
 
-@pytest.mark.parametrize("name", NAMES)
-def test_unconfirmed_lock_is_extended(own, monkeypatch, name):
+def as_app(server):
+    login = {"username": "app", "password": "pw"}
+    return compat.Redis("127.0.0.1", server.port, retry=Retry(NoBackoff(), 0), **login)
+
+
+def allow(admin, *rules):
+    admin.execute_command("ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", *rules)
+
+
+def observers_of(server):
+    return [place for place in _mirror._kept["observer"] if f":{server.port}/" in place[0]]
+
+
+@pytest.mark.parametrize("name", ["plain", "50%25 and %", "größe", b"\xff\x00\n"])
+def test_lock_is_extended_whatever_its_name(own, monkeypatch, name):
     monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "6s")
     with compat.Redis.from_url(own.url) as client:
-        prove(client)
         with client.lock(name):
             expiry = client.pexpiretime(name)
             servers.wait_until(lambda: client.pexpiretime(name) > expiry)
         assert not client.exists(name)
 
 
-def test_new_socket_is_confirmed_again(client, own):
-    with redis.Redis.from_url(own.url) as admin:
-        native = [each["id"] for each in admin.client_list() if "quorumlock" in each["name"]]
-        for number in native:
-            admin.client_kill_filter(number)
+def test_earlier_extensions_do_not_vouch_for_the_next_lock(own, admin):
+    def cycle():
+        with client.lock("earlier"):
+            assert client.ttl("earlier") > 0
 
-        def have_reconnected():
-            return sum("quorumlock" in each["name"] for each in admin.client_list()) == len(native)
+    with compat.Redis.from_url(own.url) as client:
+        cycle()
+        servers.wait_until(lambda: client.get(MARKER).startswith(b"member"))
+        for _ in range(3):
+            cycle()
 
-        servers.wait_until(have_reconnected)
+        # The watchdog could not extend it, so it must not expire.
         admin.execute_command("ACL", "SETUSER", "default", "-eval")
-
-    # The watchdog could not extend it, so it must not expire.
-    with client.lock("k"):
-        assert client.ttl("k") == -1
-
-
-def test_other_database_is_confirmed(client):
-    client.select(3)
-    with client.lock("k"):
-        assert client.ttl("k") == -1
-
-
-def test_marker_that_two_databases_can_share_proves_nothing():
-    with servers.master() as server, compat.Redis.from_url(server.url) as client:
-        with quorumlock.Redlock(server.url) as redlock, redlock.lock("admits"):
-            marker = client.get(MARKER)
-        assert is_confirmed(client) and is_confirmed(client)
-
-        client.select(3)
-        client.set(MARKER, marker)
         with client.lock("k"):
             assert client.ttl("k") == -1
 
 
-def test_lock_is_refused_if_it_has_expired_during_a_pause(own, monkeypatch):
-    class Paused(compat.Lock):
-        def do_acquire(self, token):
-            acquired = super().do_acquire(token)
-            servers.wait_until(lambda: not self.redis.exists(self.name))
-            return acquired
+def test_observer_without_info_writes_no_marker_before_it_is_asked(own, admin, monkeypatch):
+    def start_and_wait(server, client):
+        """An acquisition returns only once the observer has finished with the marker."""
+        has_started = start(server, client)
+        observer = server._observer().client
+        with contextlib.suppress(Error):
+            wait(observer.acquire(Request("probe", {"wait": 0}), None).operation).abandon()
+        return has_started
 
-    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "3s")
-    with compat.Redis.from_url(own.url) as client:
-        prove(client)
-        assert not Paused(client, "k").acquire(blocking=False)
+    start = _server.Server.start_observer
+    monkeypatch.setattr(_server.Server, "start_observer", start_and_wait)
+    allow(admin, "-@dangerous")
+    with as_app(own) as client, client.lock("k", timeout=30):
+        assert not admin.exists(MARKER)
 
 
-def test_thousand_tasks(client, own):
-    async def hold(lock, barrier):
-        async with lock:
-            await barrier.wait()
-            return await lock.redis.ttl(lock.name)
+def test_no_observer_stays_if_scripts_are_forbidden(own, admin):
+    allow(admin, "-@scripting")
+    with as_app(own) as client:
+        assert client.lock("k", timeout=30).acquire(blocking=False)
+        assert not observers_of(own)
 
-    async def main():
-        pool = redis.asyncio.BlockingConnectionPool.from_url(own.url, timeout=None)
-        async with redis.asyncio.Redis.from_pool(pool) as shared:
-            barrier = asyncio.Barrier(1000)
-            locks = (compat.AsyncLock(shared, f"task:{number}") for number in range(1000))
-            return await asyncio.gather(*(hold(lock, barrier) for lock in locks))
 
-    assert min(asyncio.run(main())) > 0
-    assert not client.keys("task:*")
+def test_failed_login_leaves_no_observer_with_its_error(own, admin, caplog):
+    with as_app(own) as client:
+        with pytest.raises(redis.AuthenticationError):
+            client.lock("k").acquire()
+        assert not observers_of(own)
+
+        allow(admin)
+        with client.lock("k"):
+            assert observers_of(own)
+    assert "native client fails" not in caplog.text

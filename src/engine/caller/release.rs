@@ -26,12 +26,6 @@ impl LockState {
         async { report.await.map_err(|_| Core::failed()) }
     }
 
-    /// Hands a lock that was set through another connection to the watchdog.
-    pub(crate) fn watch(self: &Arc<Self>) {
-        self.activate();
-        self.core.send(Request::Watch(Arc::clone(self)));
-    }
-
     /// Ends the hold without deleting anything, for another process to adopt the lock.
     pub(crate) fn detach(self: &Arc<Self>) {
         self.claim.detached.store(true, Ordering::Relaxed);

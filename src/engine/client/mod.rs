@@ -189,10 +189,6 @@ impl Client {
                     Running::Release(release::Run::begin(id, release, lock, cx, now))
                 });
             }
-            Request::Watch(external) => {
-                self.cx.holds.add(&external, now);
-                self.cx.watchdog.schedule(&external, now);
-            }
             Request::Detach(lock) => self.cx.watchdog.remove(&lock),
             Request::Mark(claim, ttl_ms) => {
                 for link in self.cx.links.iter_mut() {

@@ -1,11 +1,9 @@
 //! The question whether a server may grant external locks, and its answer.
 
 use crate::master::Fault;
-use crate::quorum::{AdmissionConfig, Judgement, Marker, Moment, Process, ServerTime};
+use crate::quorum::{AdmissionConfig, Judgement, Marker, Moment, Process};
 use crate::sys::clock;
 use std::time::Duration;
-
-const END_OF_1970: ServerTime = ServerTime::from_millis(365 * 86_400_000);
 
 /// What the caller has seen through its own connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,13 +82,6 @@ impl Clearance {
     /// marker, as in another database. Either may also have changed in between.
     pub fn is_misdirected(&self) -> bool {
         self.is_misdirected
-    }
-
-    /// Whether the caller's marker tells its database from the server's others. A time in 1970 is a
-    /// code, which any number of them can have.
-    pub fn identifies_database(&self) -> bool {
-        let marker = self.sighting.marker;
-        marker.is_some_and(|marker| marker.since > END_OF_1970)
     }
 
     /// Whether a flush or an eviction was disregarded.

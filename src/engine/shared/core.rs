@@ -14,7 +14,7 @@ use crate::sys::{clock, lock};
 use crate::telemetry::Telemetry;
 use std::fmt;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
@@ -48,8 +48,6 @@ pub(crate) struct Core {
     pub(in crate::engine) roll_call: Mutex<Range<Moment>>,
     /// When a plain master's marker was last found changed on an open connection, as by a flush.
     pub(in crate::engine) marker_changed: Mutex<Moment>,
-    /// How often a socket was lost, replaced or refused.
-    pub(crate) disconnects: AtomicU64,
     #[cfg(feature = "testing")]
     pub(crate) held_locks: super::held_locks::HeldLocks,
     pub(in crate::engine) requests: UnboundedSender<Message>,
@@ -82,7 +80,6 @@ impl Core {
             verdicts: Mutex::new(vec![verdict; addresses.len()]),
             roll_call: Mutex::new(Moment::ZERO..Moment::ZERO),
             marker_changed: Mutex::new(Moment::ZERO),
-            disconnects: AtomicU64::new(0),
             addresses,
             #[cfg(feature = "testing")]
             held_locks: Default::default(),

@@ -24,7 +24,6 @@ use futures_util::{FutureExt, StreamExt};
 use redis::{Cmd, RedisResult, Value};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -127,7 +126,6 @@ impl Supervisor {
 
     /// Records that `master` has no socket.
     fn set_status(&self, master: usize, status: Status) {
-        self.engine.core.disconnects.fetch_add(1, Ordering::Relaxed);
         self.engine.set_status(master, status);
         self.admission.handle_disconnected(master);
     }

@@ -4,6 +4,7 @@
 //! Liveness: every client is cleared soon after that, whatever was flushed.
 
 use super::regressions::{client, cut, plan};
+use crate::__private::as_observer;
 use crate::engine::Clearance;
 use crate::lock::{Builder, Redlock, Restarts};
 use crate::master::Memory;
@@ -96,7 +97,7 @@ async fn run_client(world: &World<'_>, index: usize, seen: &RefCell<BTreeSet<(us
         let clearance = earlier.insert(if random::draw() % 2 < world.plan.seed / 60 {
             relay(&world.servers[0], &builder(), given.as_ref())
         } else {
-            let redlock = redlock.get_or_insert_with(|| builder().build().unwrap());
+            let redlock = redlock.get_or_insert_with(|| as_observer(builder()).build().unwrap());
             redlock
                 .clearance(&run_id, None, &marker, given)
                 .await

@@ -42,7 +42,6 @@ impl AdmissionDriver {
     }
 
     async fn judge(&self, clearance: &mut Clearance) -> Result<(), Fault> {
-        self.state.borrow_mut().is_observer = true;
         if self.known() == Known::Unreadable {
             self.recheck_admission(MASTER);
         }

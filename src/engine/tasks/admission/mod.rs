@@ -58,10 +58,13 @@ pub(crate) struct AdmissionDriver {
 
 impl AdmissionDriver {
     pub(super) fn new(engine: &Rc<TaskContext>) -> Self {
+        let mut state = State::new(engine.core.settings.markers);
+        state.is_observer = engine.core.settings.is_observer;
+
         let driver = Self {
             engine: Rc::clone(engine),
             changed: Notify::new(),
-            state: RefCell::new(State::new(engine.core.settings.markers)),
+            state: RefCell::new(state),
             idle: Cell::new(true),
             is_stopping: Cell::new(false),
             wake: Notify::new(),

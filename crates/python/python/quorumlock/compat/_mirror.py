@@ -147,7 +147,10 @@ def _shared(role: str, url: str, prefix: bytes, settings: Options, shard: str = 
     if (redlock := _live.get(identity)) is None:
         redlock = Redlock(url, prefix=prefix, **settings)
         resolved = dataclasses.replace(
-            redlock._connection.settings, max_pause=_MAX_PAUSE, keeps_ledger=role == _LISTED
+            redlock._connection.settings,
+            max_pause=_MAX_PAUSE,
+            keeps_ledger=role == _LISTED,
+            is_observer=role == "observer",
         )
         redlock._connection = Connection(resolved)
         redlock = _live.setdefault(identity, redlock)

@@ -80,9 +80,18 @@ class _PlainLock(Judge):
     async def _acquire_on_server(
         self, server: Server, sleep: float | None, limit: float | None, given: Any
     ) -> bool:
+        has_started_observer = server.start_observer(self.redis)
+        try:
+            return await self._acquire_within(server, sleep, limit, given)
+        finally:
+            if has_started_observer:
+                server.discard_unused_observer()
+
+    async def _acquire_within(
+        self, server: Server, sleep: float | None, limit: float | None, given: Any
+    ) -> bool:
         token = _new_token() if given is None else self._encode(given)
         deadline = None if limit is None else time.monotonic() + limit
-        server.start_observer(self.redis)
         wants_watchdog = self.timeout is None and _is_watchable(token) and not server.lacks_tls()
         if wants_watchdog and not await self._evicts_expiring_keys(server):
             server.start_worker(self.redis)
@@ -201,13 +210,10 @@ class _PlainLock(Judge):
 
     async def _try(self, attempt: Attempt, token: bytes) -> bool:
         attempt.key, attempt.refusal, attempt.is_pending = b"", "", True
-        attempt.verdict, began = None, _clock.monotonic()
         if not await self._reply(self.do_acquire(token)):
             attempt.is_pending = False
             return False
         if "k" in attempt.flags and attempt.key:
-            if self._assume(attempt, token, began):
-                return True
             return await self._start_watchdog(attempt, token)
         self.local.held = None
         return True
@@ -245,7 +251,6 @@ class _PlainLock(Judge):
                 return False
             if outcome == _script.GRANTED:
                 if not verdict.process or verdict.process == await self._process():
-                    attempt.verdict = verdict
                     return True
                 sighting, attempt.claim = verdict.sighting, token
             verdict = await self._judge(server, sighting)
@@ -285,21 +290,6 @@ class _PlainLock(Judge):
             attempt.shard = server.shard_of(seen)
         return reply[0], seen
 
-    def _assume(self, attempt: Attempt, token: bytes, began: float) -> bool:
-        """Starts the watchdog without a round trip, if a worker is known to reach the key."""
-        server, key = attempt.server, attempt.key
-        if not (via := server.proven_worker(attempt)):
-            return False
-
-        age_ms = math.ceil((_clock.monotonic() - began) * 1000)
-        if guard := via.client.assume(key, token.decode(), server.watched_ms, age_ms):
-            try:
-                self._keep(via, guard, Request(key, {}))
-            except BaseException:
-                guard.abandon()
-                raise
-        return guard is not None
-
     async def _start_watchdog(self, attempt: Attempt, token: bytes) -> bool:
         """Returns `False` if the key is gone already."""
         server, key = attempt.server, attempt.key
@@ -309,9 +299,8 @@ class _PlainLock(Judge):
                 break
             try:
                 via = server.worker(self.redis, attempt.shard, instead_of=via)
-                disconnects = via.client.disconnects()
                 await self._hold(via, via.client.adopt(key, token.decode()), Request(key, {}))
-                server.handle_adopted(attempt, via, disconnects)
+                server.handle_connected()
                 return True
             except LockLost:
                 if self._encode(await self._reply(self.redis.get(self.name)) or "") != token:
@@ -337,19 +326,17 @@ class _PlainLock(Judge):
     async def _hold(
         self, via: Connection, acquisition: Acquisition[Guard], request: Request
     ) -> None:
+        """Waits for the acquisition and stores its lock, tied to the `with` statement if any."""
         try:
-            self._keep(via, await self._finish(via, acquisition, request), request)
+            guard = await self._finish(via, acquisition, request)
+            held: Held = Held(Watch(guard, request, via.health), in_block=False)
+            entering = _entering.get()
+            if entering and (statement := entering()) and statement.args[0] is self:
+                _statement.attach(statement, entering, guard.tether())
+            self.local.held, self.local.token = held, held.token.encode()
         except BaseException:
             acquisition.abandon()
             raise
-
-    def _keep(self, via: Connection, guard: Guard, request: Request) -> None:
-        """Stores the lock, tied to the `with` statement if any."""
-        held: Held = Held(Watch(guard, request, via.health), in_block=False)
-        entering = _entering.get()
-        if entering and (statement := entering()) and statement.args[0] is self:
-            _statement.attach(statement, entering, guard.tether())
-        self.local.held, self.local.token = held, held.token.encode()
 
     def _is_inherited(self) -> bool:
         """Whether this is a forked child of the process that acquired through a plain client."""

@@ -58,8 +58,6 @@ class Attempt:
     refusal: str = ""
     # Whether the server may have the token.
     is_pending: bool = False
-    # Under which the script has granted.
-    verdict: "Verdict | None" = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,8 +72,6 @@ class Verdict:
     due_at: float = 0
     # Whether the server hides what would show a restart.
     is_unwatched: bool = False
-    # Whether the sighting could be of no other process or database.
-    is_unique: bool = False
 
     def is_current(self) -> bool:
         return self.pid == os.getpid() and _clock.monotonic() < self.due_at
@@ -152,28 +148,37 @@ class Server:
         self._observer: weakref.ref[Connection] | None = None
         # By the result of `shard_of`.
         self._workers = weakref.WeakValueDictionary[str, Connection]()
-        # The verdict under which a worker has extended a key, and its `disconnects` before that.
-        self._proof: tuple[Verdict, weakref.ref[Connection], int] | None = None
         self._has_started_observer = self._has_started_worker = False
+        self._needs_observer = False
 
-    def start_observer(self, client: Any) -> None:
+    def start_observer(self, client: Any) -> bool:
         """Lets the first observer log in while redis-py does. A later one needs the history."""
-        if not self._has_started_observer:
-            self._has_started_observer = True
-            if not (self.may_have_shards() or self.history.clearance):
-                with contextlib.suppress(Error, OSError):  # The judgement reports it.
-                    self.observer(client).client.connect()
+        is_first, self._has_started_observer = not self._has_started_observer, True
+        if not is_first or self.may_have_shards() or self.history.clearance:
+            return False
+
+        with contextlib.suppress(Error, OSError):  # The judgement reports it.
+            self._find_observer(client).client.connect()
+        return True
+
+    def discard_unused_observer(self) -> None:
+        """After a failed login or a refused script, it would only keep failing."""
+        if not self._needs_observer:
+            self._discard_observer()
 
     def start_worker(self, client: Any) -> None:
         """Lets the first worker log in while the server is judged."""
-        if not self._has_started_worker:
-            self._has_started_worker = True
-            if not self.may_have_shards():
-                with contextlib.suppress(Error, OSError):
-                    self.worker(client).client.connect()
+        is_first, self._has_started_worker = not self._has_started_worker, True
+        if is_first and not self.may_have_shards():
+            with contextlib.suppress(Error, OSError):
+                self.worker(client).client.connect()
 
     def observer(self, client: Any) -> Connection:
         """Returns the client that judges the server, and records a restart even while idle."""
+        self._needs_observer = True
+        return self._find_observer(client)
+
+    def _find_observer(self, client: Any) -> Connection:
         settings: dict[str, Any] = {"restarts": self.mode}
         if recorded := self.history.max_ttl:
             settings |= {"max_ttl": recorded, "next_max_ttl": max(self._limits, default=None)}
@@ -205,21 +210,6 @@ class Server:
         """As `worker`, but with the current login, since a wait opens another connection."""
         via = self._workers[""] = _mirror.single_for("worker", client, restarts="off")
         return via
-
-    def proven_worker(self, attempt: Attempt) -> Connection | None:
-        """The worker whose present socket has extended a key in the database of this grant."""
-        if not self._proof:
-            return None
-        verdict, reference, disconnects = self._proof
-        via = reference()
-        is_same = verdict is attempt.verdict and via and via.client.disconnects() == disconnects
-        return via if is_same else None
-
-    def handle_adopted(self, attempt: Attempt, via: Connection, disconnects: int | None) -> None:
-        """`via` has extended the attempt's key. It had these `disconnects` before."""
-        self.handle_connected()
-        if attempt.verdict and attempt.verdict.is_unique:
-            self._proof = attempt.verdict, weakref.ref(via), disconnects or 0
 
     def may_have_shards(self) -> bool:
         """Without restart protection, no judgement would find a proxy."""
@@ -316,9 +306,7 @@ class Server:
                 " locks too; they are granted all the same, unless QUORUMLOCK_RESTARTS is watchful"
             )
         span = min(left, _PROVISIONAL_SECONDS) if left else RECHECK_SECONDS
-        is_unique = not fault and not process and clearance.identifies_database()
-        due_at = _clock.monotonic() + span
-        return Verdict(sighting, process, refusal, os.getpid(), due_at, is_unique=is_unique)
+        return Verdict(sighting, process, refusal, os.getpid(), _clock.monotonic() + span)
 
     def handle_unwatched(self, sighting: str, cause: str) -> Verdict:
         """The script notices when the ACL allows more, unless asking would cause an error."""
