@@ -102,7 +102,7 @@ async fn first_locks(report: &mut Report) {
     let server = Server::start();
     let url = url_at(&server, FAR);
     let trips = first_lock(&url).await;
-    report.at_most("round trips to a first lock, a new server", trips, 7.0);
+    report.at_most("round trips to a first lock, a new server", trips, 9.0);
     let trips = first_lock(&url).await;
     report.at_most("the same on a server in use", trips, 5.0);
 

@@ -78,7 +78,7 @@ ROWS = [
         0.15,
     ),
     Row("compat", lambda c, name: c.compat(name, timeout=TTL), "redis-py", 0.5),
-    Row("compat, no timeout", lambda c, name: c.compat(name), "redis-py, no timeout", 0.35),
+    Row("compat, no timeout", lambda c, name: c.compat(name), "redis-py, no timeout", 0.25),
     Row("PostgreSQL", lambda c, name: c.postgres.lock(name), "psycopg", 0.3),
 ]
 
