@@ -76,8 +76,7 @@ impl Acquisition {
         T: for<'py> IntoPyObject<'py> + Send + 'static,
     {
         let progress = Arc::<Progress>::default();
-        // The request travels while Python prepares its wait.
-        let operation = Operation::started(start(Arc::clone(&progress)))?;
+        let operation = Operation::new(start(Arc::clone(&progress)));
         Ok(Self {
             operation: Py::new(py, operation)?,
             progress,
