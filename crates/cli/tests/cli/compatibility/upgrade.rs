@@ -299,7 +299,7 @@ impl<'a> Deployment<'a> {
         }
     }
 
-    /// Each primary's restart marker, which a quarantine or a roll call would replace for good.
+    /// Each primary's restart marker, which a quarantine or a roll call would replace permanently.
     ///
     /// No command need fail for either: a roll call delays even a single try, and the other masters
     /// outvote one in quarantine.
