@@ -1,9 +1,11 @@
 """The native clients of a compatible lock: when they start, and what they may rely on."""
 
+import asyncio
 import contextlib
 
 import pytest
 import redis
+import redis.asyncio
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -67,6 +69,59 @@ def test_earlier_extensions_do_not_vouch_for_the_next_lock(own, admin):
         admin.execute_command("ACL", "SETUSER", "default", "-eval")
         with client.lock("k"):
             assert client.ttl("k") == -1
+
+
+def test_lock_in_a_copy_of_the_database_never_expires(own):
+    with compat.Redis.from_url(own.url) as client:
+        with client.lock("earlier"):
+            servers.wait_until(lambda: client.get(MARKER).startswith(b"member"))
+        with client.lock("earlier"):
+            client.copy(MARKER, MARKER, destination_db=3)
+
+        # The watchdog stays in database 0.
+        client.select(3)
+        with client.lock("k"):
+            assert client.ttl("k") == -1
+
+
+def test_lock_is_refused_if_it_has_expired_during_a_pause(own, monkeypatch):
+    class Paused(compat.Lock):
+        def do_acquire(self, token):
+            assert super().do_acquire(token)
+            servers.wait_until(lambda: not self.redis.exists(self.name))
+            return True
+
+    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "3s")
+    with compat.Redis.from_url(own.url) as client:
+        assert not Paused(client, "k").acquire(blocking=False)
+
+
+def test_thousand_tasks_each_get_a_watchdog(own, admin):
+    async def hold(lock, barrier):
+        async with lock:
+            await barrier.wait()
+            return await lock.redis.ttl(lock.name)
+
+    async def main():
+        pool = redis.asyncio.BlockingConnectionPool.from_url(own.url, timeout=None)
+        async with redis.asyncio.Redis.from_pool(pool) as shared:
+            barrier = asyncio.Barrier(1000)
+            locks = (compat.AsyncLock(shared, f"task:{number}") for number in range(1000))
+            return await asyncio.gather(*(hold(lock, barrier) for lock in locks))
+
+    assert min(asyncio.run(main())) > 0
+    assert not admin.keys("task:*")
+
+
+@pytest.mark.parametrize("timeout", [30, None])
+def test_subclass_that_sets_the_key_itself_starts_no_native_client(own, monkeypatch, timeout):
+    class Own(compat.Lock):
+        def do_acquire(self, token):
+            return self.redis.set(self.name, token, nx=True)
+
+    monkeypatch.setattr(_mirror, "single_for", lambda role, *_, **__: pytest.fail(role))
+    with compat.Redis.from_url(own.url) as client:
+        assert Own(client, "k", timeout=timeout).acquire(blocking=False)
 
 
 def test_observer_without_info_writes_no_marker_before_it_is_asked(own, admin, monkeypatch):

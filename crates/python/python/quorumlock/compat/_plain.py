@@ -80,12 +80,16 @@ class _PlainLock(Judge):
     async def _acquire_on_server(
         self, server: Server, sleep: float | None, limit: float | None, given: Any
     ) -> bool:
-        has_started_observer = server.start_observer(self.redis)
+        has_started_observer = self._is_sure_to_run_script() and server.start_observer(self.redis)
         try:
             return await self._acquire_within(server, sleep, limit, given)
         finally:
             if has_started_observer:
                 server.discard_unused_observer()
+
+    def _is_sure_to_run_script(self) -> bool:
+        """A subclass's `do_acquire` may set the key itself, and then needs no native client."""
+        return getattr(self.do_acquire, "__module__", None) == __package__
 
     async def _acquire_within(
         self, server: Server, sleep: float | None, limit: float | None, given: Any
@@ -94,7 +98,8 @@ class _PlainLock(Judge):
         deadline = None if limit is None else time.monotonic() + limit
         wants_watchdog = self.timeout is None and _is_watchable(token) and not server.lacks_tls()
         if wants_watchdog and not await self._evicts_expiring_keys(server):
-            server.start_worker(self.redis)
+            if self._is_sure_to_run_script():
+                server.start_worker(self.redis)
             attempt = Attempt(self, server, server.watched_ms, "k")
         else:
             attempt = Attempt(self, server, int(self.timeout * 1000) if self.timeout else None, "")
