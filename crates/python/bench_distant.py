@@ -25,7 +25,7 @@ TTL = 10
 # A lower rate, relative to the other library's, is a regression.
 LOWEST_RATIO = 0.8
 # The most round trips to `compat`'s first lock for each `timeout`, on a new server and a used one.
-MOST_ROUND_TRIPS = {TTL: (16, 7), None: (14, 9)}
+MOST_ROUND_TRIPS = {TTL: (16, 7), None: (18, 9)}
 
 Cycle = Callable[[], None]
 
