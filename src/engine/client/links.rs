@@ -98,6 +98,15 @@ impl Links {
         self.in_roll_call
     }
 
+    /// Whether the replies that admission still awaits can begin a roll call.
+    pub(crate) fn may_begin_roll_call(&self) -> bool {
+        let for_markers = !self.voters.iter().any(|voter| voter.rules_out_roll_call);
+        let for_ledgers = self
+            .iter()
+            .any(|link| link.ledger.evictable_key().is_some());
+        !self.is_settled() && (for_markers || for_ledgers)
+    }
+
     /// Whether admission has an outcome, and is not just reading a master of a roll call again.
     pub(crate) fn is_past_roll_call(&self, now: Moment) -> bool {
         !self.in_roll_call && self.is_ready(now)

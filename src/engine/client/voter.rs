@@ -17,6 +17,8 @@ pub(crate) struct Voter {
     /// The only master is a replicated group, which clients never take for a new one.
     pub(crate) is_sole_group: bool,
     pub(crate) is_in_roll_call: bool,
+    /// The other masters cannot begin a roll call for their markers.
+    pub(crate) rules_out_roll_call: bool,
     /// It waits only for the roll call of a new ledger.
     pub(crate) awaits_ledger: bool,
     /// A grant counts only if this check succeeds after it.
@@ -31,6 +33,7 @@ impl Voter {
         max_ttl: Duration::ZERO,
         is_sole_group: false,
         is_in_roll_call: false,
+        rules_out_roll_call: false,
         awaits_ledger: false,
         grant_check: None,
     };

@@ -73,6 +73,8 @@ queries! {
     /// Waits until a quorum may vote, and up to `grace` for the rest. Returns two masters that are
     /// the same server, if there are any.
     Connected = connected(grace: Duration) -> Option<(usize, usize)>;
+    /// Waits until it is known whether a roll call begins.
+    RollCallDecided = roll_call_decided() -> ();
     /// Waits for the end of a roll call, if one is running.
     AfterRollCall = after_roll_call() -> ();
     /// Waits until no cleanup is pending, at most for `limit`.

@@ -169,6 +169,12 @@ impl TaskContext {
         holds.map(|(_, lock)| lock).collect()
     }
 
+    /// Waits until it is known whether a roll call begins, at most for the connect timeout.
+    pub(super) async fn roll_call_decided(&self) {
+        let done = || !self.links().may_begin_roll_call();
+        self.wait_until(self.connect_deadline(), done).await;
+    }
+
     /// Waits for the end of a roll call, if one is running and the handle is open.
     pub(super) async fn after_roll_call(&self) {
         if self.links().is_in_roll_call() {

@@ -113,6 +113,12 @@ impl<R: Rules> Admission<R> {
         self.config.policy != RestartPolicy::ReadOnly && voting < quorum && voting + fresh >= quorum
     }
 
+    /// Whether no roll call can begin, whatever the masters other than this one reply.
+    pub fn rules_out_roll_call(&self, master: usize) -> bool {
+        let view = self.view(master);
+        self.config.policy != RestartPolicy::Usual || view.current && view.shows_a_member()
+    }
+
     /// Whether enough masters have replied to show that none was ever admitted.
     pub fn is_new(&self) -> bool {
         self.may_be_new() && !self.sees_a_member()

@@ -188,6 +188,7 @@ impl State {
             max_ttl: self.editor.config().max_ttl,
             is_sole_group: self.is_sole_group(),
             is_in_roll_call: matches!(self.machine.view(master).known, Known::Fresh(_)),
+            rules_out_roll_call: self.machine.rules_out_roll_call(master),
             awaits_ledger: false,
             grant_check: None,
         }

@@ -351,3 +351,23 @@ fn a_short_wait_survives_two_roll_calls() {
         tokio::join!(biased; first, second, flush_again);
     });
 }
+
+/// The third master keeps its marker, so the silent one cannot bring about a roll call.
+#[test]
+fn a_wait_ends_on_time_if_one_master_is_flushed_and_another_is_silent() {
+    const WAIT: Millis = 4 * MOMENT;
+
+    passes_with(&long_locks(3), async |world| {
+        let redlock = connect(world, builder(world).attempt_timeout(span(MOMENT))).await;
+        let cut = Kind::Cut(Link(Some(0), Some(1)), Direction::Requests);
+        inject(world, cut, LONG_TTL);
+        inject(world, Kind::Flush(0), 0);
+        sleep(1).await;
+
+        let began = now();
+        let lock = redlock.lock("a").ttl(span(LONG_TTL)).wait(span(WAIT));
+        let error = lock.acquire().await.unwrap_err();
+        assert!(error.is_unreachable(), "{error}");
+        assert!(now() - began <= WAIT + 2, "after {} ms", now() - began);
+    });
+}
