@@ -55,9 +55,12 @@ const CHANGED: [&str; 40] = [
 ];
 
 /// The rows with a green claim that the long search breaks. There may be five at most.
-const EXCEPTIONS: [(&str, FaultClass); 2] = [
+const EXCEPTIONS: [(&str, FaultClass); 3] = [
     // It takes a bare quorum and a request that is stranded for just the right time.
     ("late-undo-same-token", FaultClass::Network),
+    // The restart only loses a request. It also takes a bare quorum, and a rival that arrives just
+    // as that cut ends and the late replies count.
+    ("kleppmann-5-asking", FaultClass::Restart),
     // The disabled rule causes so many extensions that the brief search runs out of events.
     ("short-extension", FaultClass::Pause),
 ];
