@@ -212,7 +212,8 @@ fn alerts_name_the_faulty_master_and_ignore_harmless_conditions() {
     ] {
         cases.extend([Load::Busy, Load::Sparse, Load::Leader].map(|load| (condition, load)));
     }
-    cases.extend([Load::Sparse, Load::Leader].map(|load| (Condition::IdleTimeout, load)));
+    // No other load leaves a socket idle: a leader checks its masters' markers each second.
+    cases.push((Condition::IdleTimeout, Load::Sparse));
     cases.push((Condition::Healthy, Load::Overload));
 
     thread::scope(|scope| {
