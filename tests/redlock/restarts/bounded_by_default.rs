@@ -76,7 +76,13 @@ async fn a_new_deployment_gets_floors_with_its_first_token_and_keeps_no_counter(
         assert!(next_token(&ordinary().await, "a").await > first);
         for server in fleet.iter() {
             assert_eq!(permanent(server, PER_NAME), NONE);
-            assert!(command(server, "ACL LOG").text().is_empty());
+
+            // The shipped ACL lacks only the optional deletes of newer servers.
+            let log = command(server, "ACL LOG").text();
+            let optional = log
+                .matches("object delex")
+                .chain(log.matches("object delifeq"));
+            assert_eq!(log.matches("object ").count(), optional.count(), "{log}");
         }
     }
 }

@@ -27,11 +27,13 @@ pub(super) fn turn_over(server: &Server) {
     let marker = server.get("quorumlock:member").unwrap();
     command(server, "SET cache:page text EX 600");
 
-    // The server evicts before each command, for a limited time.
+    // The server evicts before each command, for a limited time. Redis 8 also stops when a sample
+    // of a sparse table has no key.
+    command(server, "CONFIG SET maxmemory-samples 64");
     command(server, "CONFIG SET maxmemory 1");
     let policy = command(server, "INFO memory").text();
     let is_done = || match policy.contains("policy:allkeys-") {
-        true => command(server, "DBSIZE").as_int() == Some(0),
+        true => (0..100).any(|_| command(server, "DBSIZE").as_int() == Some(0)),
         false => !server.exists("cache:page"),
     };
     assert!(quorumlock_masters::eventually(GENEROUS, is_done));
