@@ -84,6 +84,11 @@ impl Links {
         self.admission_idle && !self.iter().any(Link::is_connecting)
     }
 
+    /// Whether a master is about to be admitted. Each ends its own roll call, a little after another's.
+    pub(crate) fn may_gain_a_voter(&self) -> bool {
+        !self.is_settled() || self.voters.iter().any(|voter| voter.is_in_roll_call)
+    }
+
     /// Whether a quorum is connected, or all masters have been tried.
     pub(crate) fn is_reachable(&self) -> bool {
         self.is_settled() || self.matching(Link::is_up).len() >= self.quorum

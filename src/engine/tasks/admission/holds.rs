@@ -10,7 +10,8 @@ use crate::engine::client::Command;
 use crate::engine::shared::LockState;
 use crate::master::ask;
 use crate::master::commands::parse;
-use crate::quorum::{HOLD_CHECK, Moment, Readers, RestartPolicy};
+use crate::master::restart::repair::admission_of;
+use crate::quorum::{HOLD_CHECK, Marker, Moment, Readers, RestartPolicy};
 use crate::sys::clock;
 use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -54,17 +55,22 @@ impl AdmissionDriver {
         let stored = parse::bytes(&reply).unwrap_or_default();
 
         // A grant or a reconnect may have revealed the loss first.
-        let (has_changed, losses) = {
+        let (has_changed, is_replaced, losses) = {
             let state = self.state.borrow();
-            let snapshot = state.snapshot(master);
-            let has_changed = snapshot.is_some_and(|snapshot| snapshot.stored[0] != stored);
-            (has_changed, state.memories[master].unexamined_losses)
+            let known = state.snapshot(master).map(|snapshot| &snapshot.stored[0]);
+            let changed = known.filter(|known| *known != stored);
+            let is_replaced = changed.is_some_and(|known| !is_same_roll_call(known, stored));
+            (
+                changed.is_some(),
+                is_replaced,
+                state.memories[master].unexamined_losses,
+            )
         };
-        if !has_changed && losses == 0 {
-            return Some(());
-        }
 
-        let lost = self.find_lost_lock(master).await?;
+        let lost = match is_replaced || losses > 0 {
+            true => self.find_lost_lock(master).await?,
+            false => None,
+        };
         self.state.borrow_mut().memories[master].handle_examined(losses, lost.as_deref());
         if has_changed || lost.is_some() {
             self.recheck_admission(master);
@@ -109,6 +115,16 @@ impl AdmissionDriver {
         }
         Some(None)
     }
+}
+
+/// Whether one roll call has admitted both markers, which then differ only in their maximum TTL.
+/// That is no loss, and an objection would quarantine an intact master.
+fn is_same_roll_call(known: &[u8], stored: &[u8]) -> bool {
+    let admission = |bytes| {
+        let marker = Marker::parse(bytes).ok()?;
+        marker.by_roll_call.then(|| admission_of(marker))
+    };
+    admission(known).is_some_and(|known| Some(known) == admission(stored))
 }
 
 fn has_token(value: &Value, token: &str) -> bool {

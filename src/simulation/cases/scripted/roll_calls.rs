@@ -4,6 +4,7 @@ use super::intercept::Gate;
 use super::{MOMENT, builder, connect, get, masters, next_token, until};
 use crate::Membership;
 use crate::lock::{Guard, Redlock};
+use crate::master::server_time;
 use crate::quorum::{MARKER_KEY, Marker, MarkerState};
 use crate::simulation::cases::races::{idle, passes_with};
 use crate::simulation::checks;
@@ -369,5 +370,90 @@ fn a_wait_ends_on_time_if_one_master_is_flushed_and_another_is_silent() {
         let error = lock.acquire().await.unwrap_err();
         assert!(error.is_unreachable(), "{error}");
         assert!(now() - began <= WAIT + 2, "after {} ms", now() - began);
+    });
+}
+
+/// The wait's last attempt is the first to meet the flush, and it gives up before its deadline.
+#[test]
+fn a_wait_survives_a_roll_call_that_its_last_attempt_reveals() {
+    const WAIT: Millis = 6 * MOMENT;
+
+    for lead in (0..MOMENT).step_by(5) {
+        passes_with(&long_locks(1), async |world| {
+            let rival = ["SET", "a", "token", "PX", "9000"].map(Vec::from);
+            world.server_of(0).call(&rival).unwrap();
+            let redlock = connect(world, builder(world)).await;
+
+            let flush = async {
+                sleep(WAIT - MOMENT - lead).await;
+                strike_all(world, Kind::Flush).await;
+            };
+            let lock = redlock.lock("a").ttl(span(LONG_TTL)).wait(span(WAIT));
+            let (result, ()) = tokio::join!(biased; lock.acquire(), flush);
+            drop(result.unwrap());
+        });
+    }
+}
+
+/// The holder finds all three markers changed at once, but only one master has lost anything.
+#[test]
+fn a_new_maximum_ttl_does_not_spread_the_quarantine_of_a_flushed_master() {
+    let plan = Plan {
+        declared_new: false,
+        ..long_locks(3)
+    };
+    passes_with(&plan, async |world| {
+        let longer = span(2 * LONG_TTL);
+        let redlock = connect(world, builder(world).next_max_ttl(longer)).await;
+        let lock = redlock.lock("a").ttl(span(LONG_TTL)).without_watchdog();
+        let guard = lock.acquire().await.unwrap();
+        record_hold(world, &guard);
+        sleep(MOMENT).await;
+
+        let marker_of = |master| {
+            let stored = get(world.server_of(master), MARKER_KEY)?;
+            Marker::parse(stored.as_bytes()).ok()
+        };
+        let intact = [0, 1].map(|master| {
+            let marker = Marker {
+                max_ttl: longer,
+                ..marker_of(master).unwrap()
+            };
+            assert!(marker.by_roll_call);
+            super::set(world.server_of(master), MARKER_KEY, &marker.to_string());
+            Some(marker)
+        });
+        inject(world, Kind::Flush(2), 0);
+
+        sleep(3 * SHORT_HOLD).await;
+        assert!(marker_of(2).is_some_and(|marker| !marker.by_roll_call));
+        assert_eq!([0, 1].map(marker_of), intact);
+        drop(guard);
+    });
+}
+
+/// Two masters vote, but one of them falls silent. The roll call of the third ends during the try.
+#[test]
+fn a_single_try_uses_a_master_whose_roll_call_ends_a_little_later() {
+    passes_with(&long_locks(3), async |world| {
+        drop(connect(world, builder(world)).await);
+        let server = world.server_of(2);
+        let time = server.call(&[b"TIME".to_vec()]).unwrap();
+        let member = Marker::parse(get(server, MARKER_KEY).unwrap().as_bytes()).unwrap();
+        let fresh = Marker {
+            state: MarkerState::Fresh,
+            since: server_time(&time).unwrap(),
+            ..member
+        };
+        super::set(server, MARKER_KEY, &fresh.to_string());
+
+        let redlock = builder(world).connect().await.unwrap();
+        sleep(ROLL_CALL - 2 * MOMENT).await;
+        let cut = Kind::Cut(Link(Some(0), Some(1)), Direction::Replies);
+        inject(world, cut, LONG_TTL);
+        sleep(1).await;
+
+        let lock = redlock.lock("a").ttl(span(LONG_TTL)).wait(span(0));
+        drop(lock.acquire().await.unwrap());
     });
 }
