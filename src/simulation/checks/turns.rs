@@ -3,9 +3,10 @@
 //! A master counts as away from the start of a fault until the holder has had time to give it the
 //! key again.
 
+use super::super::group::NODES;
 use super::super::health::Health;
 use super::super::history::{History, Outage, Request};
-use super::super::plan::{FOREVER, Fault, Kind, Millis, Plan, Usage};
+use super::super::plan::{FOREVER, Fault, Kind, Link, Millis, Plan, Usage};
 use super::super::time::now;
 use crate::quorum::quorum_of;
 
@@ -68,10 +69,25 @@ fn absences(
     // A group's extension counts only after its quarantine, and depends on its other nodes.
     if master == 0 && plan.group.is_some() {
         let health = Health::recently(plan, history, 2 * plan.ttl + unseen_gap(plan));
-        return match health.is_link_healthy(request.client, master) {
-            true => Vec::new(),
-            false => vec![(0, FOREVER)],
+        if health.is_link_healthy(request.client, master) {
+            return Vec::new();
+        }
+
+        // It counts as away throughout. But when it was cut off shows whether that hit a new lock.
+        let reaches_a_node = |link: Link| {
+            NODES
+                .chain([0])
+                .any(|node| link.covers(request.client, node))
         };
+        let cuts = history
+            .faults
+            .iter()
+            .filter(|fault| matches!(fault.0, Kind::Cut(link, _) if reaches_a_node(link)));
+        return cuts
+            .map(|cut| cut.1)
+            .chain([0])
+            .map(|from| (from, FOREVER))
+            .collect();
     }
 
     let of_fault = |Fault(kind, from, until): &Fault| {
