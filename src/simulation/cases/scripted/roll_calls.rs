@@ -420,7 +420,7 @@ fn a_new_maximum_ttl_does_not_spread_the_quarantine_of_a_flushed_master() {
                 ..marker_of(master).unwrap()
             };
             assert!(marker.by_roll_call);
-            super::set(world.server_of(master), MARKER_KEY, &marker.to_string());
+            super::set(world.server_of(master), MARKER_KEY, marker.to_string());
             Some(marker)
         });
         inject(world, Kind::Flush(2), 0);
@@ -445,7 +445,7 @@ fn a_single_try_uses_a_master_whose_roll_call_ends_a_little_later() {
             since: server_time(&time).unwrap(),
             ..member
         };
-        super::set(server, MARKER_KEY, &fresh.to_string());
+        super::set(server, MARKER_KEY, fresh.to_string());
 
         let redlock = builder(world).connect().await.unwrap();
         sleep(ROLL_CALL - 2 * MOMENT).await;
