@@ -84,9 +84,8 @@ fn absences(
             .iter()
             .filter(|fault| matches!(fault.0, Kind::Cut(link, _) if reaches_a_node(link)));
         return cuts
-            .map(|cut| cut.1)
-            .chain([0])
-            .map(|from| (from, FOREVER))
+            .map(|Fault(_, from, until)| (*from, until.saturating_add(HEALTHY_GAP)))
+            .chain([(0, FOREVER)])
             .collect();
     }
 
