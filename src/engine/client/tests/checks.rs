@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::error::ErrorKind;
+use crate::master::commands::ledger::Ledger;
 use crate::master::{AdmissionCheck, MarkerCheck};
 use futures_util::{FutureExt, StreamExt};
 
@@ -235,7 +236,7 @@ fn a_held_grant_is_judged_by_a_newer_record_of_links_only_within_its_admission()
 #[test]
 fn masters_share_a_pipeline_only_if_it_has_the_same_commands() {
     type Difference = fn(&mut Fixture);
-    let differences: [(Difference, bool); 6] = [
+    let differences: [(Difference, bool); 7] = [
         (|_| (), true),
         (|fixture| admit(fixture, 0, "one", None), false),
         (|fixture| admit(fixture, 1, "one", None), false),
@@ -246,6 +247,16 @@ fn masters_share_a_pipeline_only_if_it_has_the_same_commands() {
         ),
         (
             |fixture| fixture.client.link_mut(1).lists_links = true,
+            false,
+        ),
+        (
+            |fixture| {
+                fixture.client.link_mut(1).ledger = Ledger::Kept {
+                    key: b"ledger"[..].into(),
+                    id: None,
+                    is_evictable: false,
+                };
+            },
             false,
         ),
     ];

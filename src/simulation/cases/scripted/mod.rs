@@ -6,6 +6,7 @@
 mod admissions;
 mod background;
 mod intercept;
+mod ledgers;
 mod logins;
 mod periods;
 mod repairs;

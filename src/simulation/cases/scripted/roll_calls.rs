@@ -29,7 +29,7 @@ fn passes_everywhere(events: impl AsyncFn(&World<'_>)) {
     }
 }
 
-fn long_locks(count: usize) -> Plan {
+pub(super) fn long_locks(count: usize) -> Plan {
     Plan {
         ttl: LONG_TTL,
         clients: vec![idle(); 2],
@@ -38,7 +38,7 @@ fn long_locks(count: usize) -> Plan {
 }
 
 /// Returns a handle of the first client, and its lock `a`. No extension reveals a loss of its keys.
-async fn holder(world: &World<'_>) -> (Redlock, Guard) {
+pub(super) async fn holder(world: &World<'_>) -> (Redlock, Guard) {
     let redlock = world.connect(0, &world.current_settings()).await;
     super::until_all_vote(world, &redlock).await;
     let lock = redlock.lock("a").ttl(span(LONG_TTL)).without_watchdog();
@@ -49,28 +49,30 @@ async fn holder(world: &World<'_>) -> (Redlock, Guard) {
 }
 
 /// Has the checks of the history watch over `guard`.
-fn record_hold(world: &World<'_>, guard: &Guard) {
+pub(super) fn record_hold(world: &World<'_>, guard: &Guard) {
+    let held = guard.held();
+    let name = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let request = Request {
         client: 0,
         job: Job::Exclusive,
-        names: vec!["a".to_owned()],
+        names: held.resources().map(name).collect(),
         list: world.current_settings().list,
         built: 0,
     };
-    checks::begin_hold(world, &request, &guard.held(), None);
+    checks::begin_hold(world, &request, &held, None);
 }
 
 /// A handle of the second client, which knows nothing of the masters' past.
-fn newcomer(world: &World<'_>) -> Redlock {
+pub(super) fn newcomer(world: &World<'_>) -> Redlock {
     world.builder(1, &world.current_settings()).build().unwrap()
 }
 
-async fn acquire(redlock: &Redlock, name: &str) -> Guard {
+pub(super) async fn acquire(redlock: &Redlock, name: &str) -> Guard {
     let lock = redlock.lock(name).ttl(span(LONG_TTL));
     lock.acquire().await.unwrap()
 }
 
-async fn strike_all(world: &World<'_>, kind: fn(usize) -> Kind) {
+pub(super) async fn strike_all(world: &World<'_>, kind: fn(usize) -> Kind) {
     (0..world.plan.masters).for_each(|master| inject(world, kind(master), 0));
     sleep(1).await;
 }
