@@ -107,3 +107,65 @@ impl Snapshot {
         self.script.loaded.as_deref().filter(|_| is_due)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::snapshot::tests::group;
+    use super::*;
+
+    /// Whether `snapshot` has the marker of its own process, once it has taken the `script` into account.
+    fn is_own(mut snapshot: Snapshot, script: ScriptEvidence, remembered: Option<Marker>) -> bool {
+        snapshot.handle_script(script, remembered, Duration::from_secs(60));
+        let seen = snapshot.observation();
+        seen.live_marker().is_some() && !seen.lineage_changed
+    }
+
+    #[test]
+    fn without_info_a_missing_script_voids_the_marker_from_before_the_restart() {
+        let (stored, earlier) = ("member - 5000 60000", "member - 0 60000");
+
+        #[rustfmt::skip]
+        let cases = [
+            ("no restart",                       Some(true),  false, stored,  true),
+            ("the recorded script is gone",      Some(false), false, stored,  false),
+            ("a snapshot without the record",    None,        true,  stored,  false),
+            ("the same, with a later marker",    None,        true,  earlier, false),
+            ("a new client has made the record", Some(true),  true,  stored,  false),
+            ("and has replaced the marker",      Some(true),  true,  earlier, true),
+        ];
+        for (case, has_recorded, lacks_known, remembered, expected) in cases {
+            let mut snapshot = group("", &[stored]);
+            snapshot.report.run_id = None;
+            snapshot.report.facts.run_id = RunId::HIDDEN;
+
+            let script = ScriptEvidence {
+                loaded: None,
+                has_recorded,
+                lacks_known,
+            };
+            let remembered = Marker::parse(remembered.as_bytes()).ok();
+            assert_eq!(is_own(snapshot, script, remembered), expected, "{case}");
+        }
+    }
+
+    /// The marker is 100,000 s old.
+    #[test]
+    fn with_info_a_marker_without_a_run_id_needs_its_script_or_an_older_primary() {
+        let promoted = "uptime_in_seconds:200000 second_repl_offset:7";
+        for (lines, has_recorded, expected) in [
+            ("uptime_in_seconds:10", Some(true), true),
+            ("uptime_in_seconds:10", None, false),
+            ("uptime_in_seconds:200000", None, true),
+            ("uptime_in_seconds:200000", Some(false), false),
+            (promoted, None, false),
+        ] {
+            let snapshot = group(lines, &["member - 900000000 60000"]);
+            let script = ScriptEvidence {
+                has_recorded,
+                ..ScriptEvidence::default()
+            };
+            let case = format!("{lines} {has_recorded:?}");
+            assert_eq!(is_own(snapshot, script, None), expected, "{case}");
+        }
+    }
+}

@@ -59,6 +59,24 @@ async fn a_failover_and_back_is_quarantined() {
     }
 }
 
+/// The server had no replica when the client connected, and has none after the failover.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watchful_client_notices_a_failover_to_a_later_replica_and_back() {
+    let servers = pair();
+    let (primary, replica) = (&servers[0], &servers[1]);
+    let builder = settings([primary.url()], secs(60)).restarts(Restarts::Watchful);
+    let redlock = connect_all_with(builder).await;
+
+    follow(replica, primary);
+    command(replica, "REPLICAOF NO ONE");
+    command(primary, "SET a holder EX 60");
+    follow(primary, replica);
+    command(primary, "REPLICAOF NO ONE");
+    assert!(primary.exists("quorumlock:member") && !primary.exists("a"));
+
+    assert_refused(&redlock).await;
+}
+
 /// Its next failover would go unnoticed. A server that was never promoted needs no such key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promoted_server_grants_nothing_until_its_lineage_is_permitted() {

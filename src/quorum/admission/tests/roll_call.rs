@@ -1,6 +1,12 @@
 //! What a roll call writes, and who objects to it.
 
 use super::*;
+use crate::quorum::admission::editor::GroupEvidence;
+
+const NEW_GROUP: GroupEvidence = GroupEvidence {
+    may_be_new: true,
+    link_age: None,
+};
 
 fn editor(policy: RestartPolicy) -> MarkerEditor {
     MarkerEditor::new(config(1, policy), None)
@@ -84,6 +90,82 @@ fn only_an_operators_word_makes_a_master_new() {
     );
 }
 
+/// The declaration can come back with a snapshot, or be copied to a replica.
+#[test]
+fn a_declaration_that_a_master_is_new_changes_nothing_but_its_first_claim() {
+    let quarantined = Some(member("now", ago(Duration::ZERO)));
+    let in_roll_call = Some(claimed(ago(Duration::ZERO)));
+
+    for (write, stored) in [
+        (Write::Claim, quarantined),
+        (Write::Commit, in_roll_call),
+        (Write::Look, in_roll_call),
+        (Write::Seen, None),
+        (Write::Quarantine, None),
+        (Write::Quarantine, inherited()),
+    ] {
+        let seen = Observation::new(facts("now"), stored);
+        let declared = Observation {
+            is_declared_new: true,
+            ..seen
+        };
+        let expected = edit(write, seen, None);
+        assert_eq!(edit(write, declared, None), expected, "{write:?}");
+    }
+}
+
+/// It may have had its key on another master, and never have seen this one vote.
+#[test]
+fn a_lost_lock_is_quarantined_from_now_whatever_the_uptime() {
+    let seen = Observation {
+        has_lost_lock: true,
+        never_deleted: true,
+        ..Observation::new(facts("now"), None)
+    };
+    let expected = member("now", ago(Duration::ZERO));
+    assert_eq!(edit(Write::Claim, seen, None), Some(expected));
+}
+
+/// A client without the roll call writes the time zero on any server that looks new.
+#[test]
+fn a_marker_with_another_run_id_continues_an_admission_only_if_it_completes_a_hidden_one() {
+    let editor = editor(RestartPolicy::Usual).watchful(true);
+    let stored = Some(member("now", ServerTime::ZERO));
+
+    for (run_id, is_known_process, continues) in [
+        ("-", true, true),
+        ("-", false, false),
+        ("before", true, false),
+        ("before", false, false),
+    ] {
+        let seen = Observation {
+            is_known_process: Some(is_known_process),
+            ..Observation::new(facts("now"), stored)
+        };
+        let interpreted = editor.interpret(&seen, Some(member(run_id, ServerTime::ZERO)));
+        let case = format!("{run_id} {is_known_process}");
+        assert_eq!(interpreted.is_some(), continues, "{case}");
+    }
+}
+
+/// External locks are granted during that roll call, so the restart may have lost some.
+#[test]
+fn the_roll_call_of_the_only_masters_previous_process_shows_a_restart() {
+    let stored = Marker {
+        state: MarkerState::Fresh,
+        ..member("before", ago(T))
+    };
+    let seen = Observation::new(facts("now"), Some(stored));
+
+    for (masters, state) in [(1, MarkerState::Member), (3, MarkerState::Fresh)] {
+        let editor: MarkerEditor = MarkerEditor::new(config(masters, RestartPolicy::Usual), None);
+        assert_eq!(
+            editor.interpret(&seen, None),
+            Some(Marker { state, ..stored })
+        );
+    }
+}
+
 #[test]
 fn a_client_objects_only_with_a_reason_but_then_also_late() {
     let usual = editor(RestartPolicy::Usual);
@@ -105,6 +187,7 @@ fn a_client_objects_only_with_a_reason_but_then_also_late() {
         ("another process",         usual, plain, member("before", ServerTime::ZERO), true),
         ("its script is gone",      usual, with(|it| it.is_known_process = Some(false)), intact, true),
         ("replication",             usual, with(|it| it.replicated = true), intact, true),
+        ("a group",                 usual, with(|it| it.group = Some(NEW_GROUP)), intact, true),
         ("a running quarantine",    usual, plain, member("now", ago(T)), true),
         ("a watchful client",       usual.watchful(true), plain, intact, true),
         ("a strict client",         editor(RestartPolicy::Strict), plain, intact, true),

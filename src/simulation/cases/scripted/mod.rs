@@ -9,6 +9,7 @@ mod intercept;
 mod ledgers;
 mod logins;
 mod periods;
+mod readings;
 mod repairs;
 mod restorations;
 mod roll_calls;
