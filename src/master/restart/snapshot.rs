@@ -209,7 +209,7 @@ impl Snapshot {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use redis::Value;
 

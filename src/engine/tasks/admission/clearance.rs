@@ -318,3 +318,106 @@ fn records_a_loss(snapshot: &Snapshot) -> bool {
                 && !marker.by_roll_call
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::master::restart::snapshot::tests::group;
+    use crate::quorum::{AdmissionConfig, Drift, MarkerEditor, ROLL_CALL};
+
+    fn state(masters: usize) -> State {
+        let config = AdmissionConfig {
+            masters,
+            max_ttl: Duration::from_secs(60),
+            drift: Drift::default(),
+            policy: RestartPolicy::Usual,
+            roll_call: ROLL_CALL,
+        };
+        State::new(MarkerEditor::new(config, None))
+    }
+
+    /// A reading of the plain server `a`, whose clock shows 1,000,000,000.
+    fn reading(stored: &str) -> Snapshot {
+        let mut snapshot = group("", &[stored]);
+        snapshot.is_group = false;
+        snapshot
+    }
+
+    fn marker(text: &str) -> Option<Marker> {
+        Marker::parse(text.as_bytes()).ok()
+    }
+
+    /// External locks skip the quarantine of such an objection, so it must not stand for a restart or a failover.
+    #[test]
+    fn only_a_lock_that_a_voting_plain_server_has_lost_shows_an_erasure() {
+        type Change = fn(&mut State, &mut Snapshot);
+
+        #[rustfmt::skip]
+        let cases: [(&str, usize, Change, bool); 9] = [
+            ("a flush",              1, |_, _| (), true),
+            ("a restart",            1, |it, _| it.remembered[MASTER] = marker("member b 0 60000"), false),
+            ("a running quarantine", 1, |it, _| it.remembered[MASTER] = marker("member a 999999000 60000"), false),
+            ("an unknown server",    1, |it, _| it.remembered[MASTER] = None, false),
+            ("no lost lock",         1, |it, _| it.memories[MASTER].lost_until = None, false),
+            ("an observer",          1, |it, _| it.is_observer = true, false),
+            ("replication",          1, |_, it| it.report.replicated = true, false),
+            ("a group",              1, |_, it| it.is_group = true, false),
+            ("several masters",      3, |_, _| (), false),
+        ];
+        for (case, masters, change, expected) in cases {
+            let (mut state, mut snapshot) = (state(masters), reading(""));
+            state.remembered[MASTER] = marker("member a 0 60000");
+            state.memories[MASTER].lost_until = Some(Moment::MAX);
+
+            change(&mut state, &mut snapshot);
+            assert_eq!(state.objects_to_an_erasure(&snapshot), expected, "{case}");
+        }
+    }
+
+    /// External locks were granted during it, so it counts like a membership in the next roll call.
+    #[test]
+    fn a_cleared_roll_call_is_remembered_if_it_is_lost_before_its_end() {
+        const OWN: &str = "fresh a 999999000 60000";
+        const INHERITED: &str = "fresh b 999999000 60000";
+
+        #[rustfmt::skip]
+        let cases = [
+            ("it goes on",                OWN,       OWN,                         false),
+            ("it has ended",              OWN,       "member a 999938398 060000", false),
+            ("a flush",                   OWN,       "",                          true),
+            ("a restart from a snapshot", INHERITED, INHERITED,                   true),
+        ];
+        for (case, cleared, stored, is_remembered) in cases {
+            let mut state = state(1);
+            state.cleared_roll_call = marker(cleared);
+            state.restart(MASTER);
+            state.machine.poll(MASTER, Moment::ZERO).unwrap();
+            state.handle_result(MASTER, Ok(reading(stored)), Moment::ZERO);
+
+            let granting = marker(cleared).map(Marker::as_granting);
+            assert_eq!(
+                state.remembered[MASTER] == granting,
+                is_remembered,
+                "{case}"
+            );
+
+            let is_pending = stored == cleared && !is_remembered;
+            assert_eq!(state.cleared_roll_call.is_some(), is_pending, "{case}");
+        }
+    }
+
+    #[test]
+    fn only_a_quarantine_or_the_marker_of_another_process_records_a_loss() {
+        for (stored, expected) in [
+            ("", false),
+            ("fresh a 5000 60000", false),
+            ("member a 0 60000", false),
+            ("member a 5000 060000", false),
+            ("member a 5000 60000", true),
+            ("seen a 5000 60000", true),
+            ("member b 0 60000", true),
+        ] {
+            assert_eq!(records_a_loss(&reading(stored)), expected, "{stored}");
+        }
+    }
+}

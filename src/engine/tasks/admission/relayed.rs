@@ -197,3 +197,45 @@ impl<'a> RelayedReading<'a> {
         admission.chain(cause).map(lasting).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reading(run_id: &str, marker: &'static str) -> RelayedReading<'static> {
+        let info = format!("run_id:{run_id}\r\nsecond_repl_offset:-1\r\n").leak();
+        let replies = [info, "1000000", "0", marker, "", "", ""].map(Some);
+        RelayedReading::parse(replies, clock::now()).unwrap()
+    }
+
+    /// A restart from a snapshot brings such a marker back.
+    #[test]
+    fn a_marker_without_a_run_id_is_accepted_only_on_the_process_that_was_judged() {
+        const HIDDEN: &str = "member - 0 60000";
+
+        let judged = reading("a", HIDDEN).snapshot;
+        let sighting = Sighting {
+            process: Some(judged.process()),
+            marker: judged.observation().marker,
+        };
+        let mut earlier = Clearance::new(sighting, None, clock::now());
+        earlier.judgement = Some(Judgement {
+            process: judged.process(),
+            from: Moment::ZERO,
+            is_restart: false,
+            marker: judged.observation().marker,
+            erasures: 0,
+        });
+
+        for (run_id, earlier, is_accepted) in [
+            ("a", Some(&earlier), true),
+            ("b", Some(&earlier), false),
+            ("a", None, false),
+        ] {
+            let mut reading = reading(run_id, HIDDEN);
+            reading.recognize(earlier);
+            let live = reading.snapshot.observation().live_marker();
+            assert_eq!(live.is_some(), is_accepted, "{run_id}");
+        }
+    }
+}
