@@ -85,3 +85,39 @@ fn micros_of(reply: &Value) -> Option<u64> {
     let (seconds, micros): (u64, u64) = redis::from_redis_value_ref(reply).ok()?;
     seconds.checked_mul(1_000_000)?.checked_add(micros)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(watch: &mut EvictionWatch, policy: &str, evicted_keys: u64) {
+        let text = |text: String| Value::BulkString(text.into());
+        let memory = text(format!("maxmemory_policy:{policy}\r\n"));
+        let stats = text(format!("evicted_keys:{evicted_keys}\r\n"));
+        watch.handle_replies(&mut vec![memory, stats, Value::Nil], Moment::ZERO);
+    }
+
+    /// After a change of the policy, no later reading would show it.
+    #[test]
+    fn an_eviction_is_remembered_for_as_long_as_its_process_runs() {
+        let mut watch = EvictionWatch::default();
+        watch.handle_connected(Some("a"));
+        read(&mut watch, "allkeys-lru", 1);
+
+        watch.handle_connected(Some("a"));
+        assert!(watch.has_evicted());
+        watch.handle_connected(Some("b"));
+        assert!(!watch.has_evicted());
+    }
+
+    #[test]
+    fn only_a_policy_that_spares_counters_lets_grants_share_a_reading() {
+        for (policy, is_due_at_once) in [("allkeys-lru", true), ("volatile-lru", false)] {
+            let mut watch = EvictionWatch::default();
+            read(&mut watch, policy, 0);
+
+            assert_eq!(watch.is_due(Moment::ZERO), is_due_at_once, "{policy}");
+            assert!(watch.is_due(Moment::ZERO.plus(POLICY_LIFETIME)), "{policy}");
+        }
+    }
+}

@@ -266,6 +266,19 @@ mod tests {
         assert_eq!(Vec::from_iter(readings.noted.iter()), [1]);
     }
 
+    /// Any other user would take the expired counter for a new name.
+    #[test]
+    fn a_note_about_a_floor_counts_only_for_a_user_who_reads_floors() {
+        let plain = Value::BulkString("run 7".into());
+        let marked = Value::BulkString(StorageMark::Bounded.after(b"run 7"));
+
+        for reads_floors in [false, true] {
+            let notes = [plain.clone(), marked.clone()];
+            let intact = Readings::new(1, 2).record_notes(0, &notes, "run 7", false, reads_floors);
+            assert_eq!(intact, [true, reads_floors]);
+        }
+    }
+
     #[test]
     fn an_expired_counter_is_restored_from_its_floor() {
         let mut readings = Readings::new(1, 1);

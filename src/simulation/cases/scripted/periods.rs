@@ -63,6 +63,32 @@ fn a_read_waits_for_a_master_that_is_reconnecting() {
     });
 }
 
+/// It may have lost the record of a later period, which the copy would hide.
+#[test]
+fn a_record_is_not_copied_to_a_master_that_has_evicted() {
+    passes_with(&masters(3), async |world| {
+        let cache = world.server_of(0);
+        cache.evict_by("allkeys-lru");
+        set(cache, "cached", 1);
+        cache.fill(|key, _| key == b"cached");
+
+        let redlock = connect(world, builder(world)).await;
+        let guard = lock(&redlock).await;
+        let period = period_in(0);
+        let server = world.server_of(1);
+        set(server, RECORD, server.server_time().as_millis());
+
+        assert_eq!(guard.begin_period(period).await.unwrap(), PeriodState::Done);
+        until(|| get(world.server_of(2), RECORD).is_some()).await;
+        sleep(MOMENT).await;
+        let record = get(cache, RECORD);
+        assert!(
+            record.as_ref().is_none_or(|it| it.starts_with('-')),
+            "{record:?}"
+        );
+    });
+}
+
 #[test]
 fn a_read_waits_for_a_slower_master_that_has_the_last_copy_of_the_record() {
     passes_with(&masters(3), async |world| {

@@ -8,6 +8,7 @@ use super::{
     next_token, restart, set, until_all_vote,
 };
 use crate::lock::{Redlock, Restarts};
+use crate::quorum::ServerTime;
 use crate::simulation::cases::races::passes_with;
 use crate::simulation::plan::{Data, FOREVER, Fault, Kind, Link, TTL};
 use crate::simulation::time::{now, sleep, span};
@@ -56,6 +57,18 @@ fn a_watchful_handle_does_not_restore_a_counter_from_a_flushed_master() {
 
         let (token, _) = next_token(&redlock, "a").await;
         assert!(token > 7, "{token}");
+    });
+}
+
+/// That time says that an operator has vouched for its counters only on a group that is the only master.
+#[test]
+fn a_plain_master_whose_quarantine_began_long_ago_may_have_lost_its_counters() {
+    passes_with(&masters(1), async |world| {
+        mark(world.server_of(0), ServerTime::LONG_AGO);
+        answer(world, 0, &[NO_SCAN]);
+
+        let redlock = connect(world, builder(world).fence_jump(false)).await;
+        assert_eq!(next_token(&redlock, "a").await, (1, true));
     });
 }
 
