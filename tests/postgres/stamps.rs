@@ -120,3 +120,22 @@ async fn a_slow_disk_delays_a_try_and_does_not_fail_it() {
     let guard = locks.lock("job").ttl(secs(60)).try_acquire().await.unwrap();
     assert!(guard.is_held());
 }
+
+/// Only one of the sessions sends the first stamp. A failover would forget the others' leases too.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn no_lock_is_granted_while_the_stamp_that_it_shares_is_pending() {
+    let server = new_server("replica");
+    let body = "PERFORM pg_sleep(3); RETURN original_pg_current_xact_id()";
+    server
+        .sql(&replace("pg_current_xact_id", "xid8", body))
+        .unwrap();
+
+    let locks = connect_as("app", &server).await;
+    let before = next_id(&server);
+    let request = async |key: i64| {
+        let _guard = locks.lock(key).ttl(secs(60)).try_acquire().await.unwrap();
+        assert!(next_id(&server) > before, "nothing was committed for {key}");
+    };
+    join_all((1..=3).map(request)).await;
+}
