@@ -157,24 +157,26 @@ fn a_holder_survives_a_full_primary() {
     }
 }
 
-/// The old primary is never demoted, and every request there fails with `OOM`.
+/// The old primary is never demoted, and every request there fails with the same error.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_client_leaves_a_replaced_primary_that_is_full() {
-    let faults = vec![
-        Fault(Reject(NODES.start, "OOM"), 1_000, FOREVER),
-        Fault(Failover(PROMOTED, 0), 2_000, FOREVER),
-    ];
+fn a_client_leaves_a_replaced_primary_that_rejects_its_requests() {
     let single_tries = Client {
         wait: 0,
         ..client(Exclusive, 20, 500)
     };
-    for topology in TOPOLOGIES {
-        passes(&Plan {
-            clients: vec![single_tries.clone()],
-            duration: 12_000,
-            ..contended(topology, true, faults.clone())
-        });
+    for code in ["OOM", "LOADING", "MISCONF", "BUSY"] {
+        let faults = vec![
+            Fault(Reject(NODES.start, code), 1_000, FOREVER),
+            Fault(Failover(PROMOTED, 0), 2_000, FOREVER),
+        ];
+        for topology in TOPOLOGIES {
+            passes(&Plan {
+                clients: vec![single_tries.clone()],
+                duration: 12_000,
+                ..contended(topology, true, faults.clone())
+            });
+        }
     }
 }
 

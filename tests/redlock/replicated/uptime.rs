@@ -6,6 +6,7 @@ use crate::support::{block_on, eventually, flavours, secs};
 use futures_util::future::join_all;
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Group, SentinelGroup, Server};
+use std::fs;
 use std::time::Duration;
 
 const TTL: Duration = secs(60);
@@ -64,6 +65,36 @@ fn a_full_primary_extends_and_releases() {
                 assert_eq!(command(node, "PTTL quorumlock:confirm"), "-1");
             }
         }
+    });
+}
+
+/// It cannot confirm either, so the client reconnects, and finds the same primary.
+#[test]
+fn a_primary_that_cannot_save_for_a_while_is_named_and_costs_no_lock() {
+    block_on(async {
+        let group = Group::start(2);
+        let redlock = admitted(&group.url(0), TTL).await;
+        let guard = acquire(&redlock, "a").await;
+        let save = |rule| group[0].command(&["CONFIG", "SET", "save", rule]).unwrap();
+
+        // A snapshot cannot replace a folder.
+        let snapshot = group[0].folder().join("dump.rdb");
+        drop(fs::remove_file(&snapshot));
+        fs::create_dir(snapshot).unwrap();
+        save("3600 1");
+        command(&group[0], "BGSAVE SCHEDULE");
+        let has_failed = || command(&group[0], "INFO persistence").contains("bgsave_status:err");
+        assert!(eventually(GROUP_LIMIT / 2, has_failed).await);
+
+        // The first refusal closes the socket, and the second comes on a new one.
+        for _ in 0..2 {
+            assert_refused_with(&redlock, &["MISCONF"]).await;
+        }
+
+        save("");
+        assert_extends(&guard).await;
+        assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+        drop(acquire(&redlock, "b").await);
     });
 }
 
