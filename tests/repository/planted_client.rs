@@ -140,6 +140,9 @@ const PINNED: &[(&str, &str)] = &[
     ),
 ];
 
+/// The bugs that show only on masters that evict, which have a search of their own.
+const ON_EVICTING_MASTERS: &[&str] = &["eviction == Eviction::Never", "votes_from < complete_at"];
+
 /// The file that has `expression`, if it occurs exactly once.
 fn file_of(expression: &str) -> Option<String> {
     let files = sources(&[
@@ -196,9 +199,13 @@ fn every_planted_client_bug_is_caught() {
         let mut search = cargo_in(&copy);
         search.args("test --profile histories -p quorumlock --features testing --lib".split(' '));
         let names = [*original, *mutated];
+        let histories = match ON_EVICTING_MASTERS.contains(original) {
+            true => "histories_on_evicting_masters",
+            false => "random_histories",
+        };
         let (test, evidence) = match PINNED.iter().find(|pinned| names.contains(&pinned.0)) {
             Some((_, test)) => (*test, format!("Violation {{ check: {check},")),
-            None => ("random_histories", format!("{check}, shrunk from ")),
+            None => (histories, format!("{check}, shrunk from ")),
         };
         search
             .arg(test)
