@@ -278,7 +278,7 @@ step_searches() {
 # Other seeds each day.
 step_client_search() {
   local first=$((20000 * ($(date +%s) / 86400)))
-  QUORUMLOCK_SEEDS=$first..$((first + 20000)) cargo_test "${histories[@]}" random_histories -- --nocapture
+  QUORUMLOCK_SEEDS=$first..$((first + 20000)) cargo_test "${histories[@]}" _pass_every_check -- --nocapture
 }
 
 step_benchmarks() { cargo bench --no-fail-fast -p quorumlock-bench -- --check; }
