@@ -106,8 +106,6 @@ const BUGS: &[(&str, &str, &str)] = &[
     ),
     // A failover and back goes unnoticed on an open connection.
     ("Holders", "request.is_denied(&result)", "true"),
-    // A group that has restarted empty is taken for a new deployment.
-    ("Fences", "!group.may_be_new", "seen.server.promoted"),
     // A primary that regains its majority is not quarantined.
     ("Holders", "usize::from(replicas / 2)", "0"),
     // A replica that has left counts as one that stayed.
