@@ -44,6 +44,8 @@ const FLAP_PAUSE: Duration = Duration::from_millis(20);
 struct Socket {
     connected: Connected,
     closed: Arc<Notify>,
+    /// Signals that its server has failed to confirm, and so may have been replaced.
+    doubted: Notify,
     /// Where discovery led, if the master has any.
     primary: Option<Node>,
 }
@@ -173,6 +175,7 @@ impl Supervisor {
         Ok(Socket {
             connected,
             closed,
+            doubted: Notify::new(),
             primary,
         })
     }
@@ -266,6 +269,12 @@ impl Supervisor {
                 return (fault, None);
             }
 
+            // A request reports its own error before a failed confirmation. So a replaced primary that
+            // rejects every request, as while it is full or loads a snapshot, misdirects none.
+            if may_retire && engine.links()[master].unconfirmed.is_some() {
+                socket.doubted.notify_one();
+            }
+
             // The socket has answered, so it needs no replacement.
             replacement = None;
         }
@@ -285,6 +294,13 @@ impl Supervisor {
         let moved = group.follow_cluster(connected.connection.clone());
         let succeeded = self.find_successor(socket).map(|next| {
             let detail = "its name now leads to another server";
+            (
+                Fault::with_detail(FaultKind::Redirected, detail),
+                Some(next),
+            )
+        });
+        let replaced = self.find_new_primary(socket).map(|next| {
+            let detail = "its group has another primary";
             (
                 Fault::with_detail(FaultKind::Redirected, detail),
                 Some(next),
@@ -310,6 +326,7 @@ impl Supervisor {
             failed_over.map(|fault| (fault, None)).boxed_local(),
             moved.map(|fault| (fault, None)).boxed_local(),
             succeeded.boxed_local(),
+            replaced.boxed_local(),
             reconfigured.boxed_local(),
             probed.boxed_local(),
         ])
@@ -339,6 +356,26 @@ impl Supervisor {
                 && let Ok(next) = self.open(&[]).await
                 && next.connected.objection.is_none()
                 && next.connected.identity.run_id != own.run_id
+            {
+                return next;
+            }
+        }
+    }
+
+    /// Returns a socket to another process, once this one is doubted and the group's URL leads there.
+    ///
+    /// The true primary can reject requests too, and may then accept no new connection. So its socket
+    /// stays in use meanwhile.
+    async fn find_new_primary(&self, socket: &Socket) -> Socket {
+        let own = &socket.connected.identity.run_id;
+        loop {
+            sleep(STABLE_AFTER).await;
+            socket.doubted.notified().await;
+
+            // Without `INFO`, only a confirmation on the new socket can tell the two apart.
+            if let Ok(next) = self.open(&[]).await
+                && next.connected.objection.is_none()
+                && (own.is_none() || next.connected.identity.run_id != *own)
             {
                 return next;
             }

@@ -68,13 +68,16 @@ fn a_full_primary_extends_and_releases() {
     });
 }
 
-/// It cannot confirm either, so the client reconnects, and finds the same primary.
+/// It cannot confirm either, and the client's password is no longer valid for a new connection.
 #[test]
 fn a_primary_that_cannot_save_for_a_while_is_named_and_costs_no_lock() {
     block_on(async {
         let group = Group::start(2);
-        let redlock = admitted(&group.url(0), TTL).await;
+        command(&group[0], "ACL SETUSER app on >old ~* &* +@all");
+        let url = group.url(0).replace("://", "://app:old@");
+        let redlock = admitted(&url, TTL).await;
         let guard = acquire(&redlock, "a").await;
+        command(&group[0], "ACL SETUSER app <old >new");
         let save = |rule| group[0].command(&["CONFIG", "SET", "save", rule]).unwrap();
 
         // A snapshot cannot replace a folder.
@@ -86,13 +89,16 @@ fn a_primary_that_cannot_save_for_a_while_is_named_and_costs_no_lock() {
         let has_failed = || command(&group[0], "INFO persistence").contains("bgsave_status:err");
         assert!(eventually(GROUP_LIMIT / 2, has_failed).await);
 
-        // The first refusal closes the socket, and the second comes on a new one.
+        // The second refusal would show it if the first had closed the socket.
         for _ in 0..2 {
-            assert_refused_with(&redlock, &["MISCONF"]).await;
+            let error = redlock.lock("b").try_acquire().await.unwrap_err();
+            let message = error.to_string();
+            assert!(message.contains("MISCONF"), "{message}");
+            assert!(!message.contains("replicas"), "{message}");
         }
 
         save("");
-        assert_extends(&guard).await;
+        guard.extend(TTL).await.unwrap();
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
         drop(acquire(&redlock, "b").await);
     });

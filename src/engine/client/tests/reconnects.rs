@@ -156,24 +156,23 @@ fn a_socket_is_replaced_if_another_might_not_get_its_error() {
 }
 
 #[test]
-fn a_primary_that_rejects_a_request_is_left_only_if_its_replicas_no_longer_confirm() {
+fn a_rejection_keeps_the_socket_and_shows_a_failed_confirmation() {
     for rejection in [
         "OOM no room",
         "LOADING wait",
         "MISCONF no disk",
         "BUSY wait",
     ] {
-        for (replicas, may_retire, is_left) in
-            [(0, true, true), (1, true, false), (0, false, false)]
-        {
+        for (replicas, is_unconfirmed) in [(0, true), (1, false)] {
             let mut fixture = connected_groups(1);
             let _attempt = fixture.acquire("a");
             assert_eq!(fixture.written(0), 3);
 
             let replies = vec![error(rejection), Value::Okay, Value::Int(replicas)];
             let link = fixture.client.link_mut(0);
-            let fault = link.handle_replies(replies, may_retire, fixture.now);
-            assert_eq!(fault.is_some(), is_left, "{rejection}, {replicas} replicas");
+            let fault = link.handle_replies(replies, true, fixture.now);
+            assert!(fault.is_none(), "{rejection}, {replicas} replicas");
+            assert_eq!(link.unconfirmed.is_some(), is_unconfirmed, "{rejection}");
         }
     }
 }
