@@ -11,6 +11,7 @@
 //!    them with other masters, it vouches for this handle's prefix alone.
 //! 5. An operator's repair succeeds only if it has skipped nothing.
 //! 6. No copy fills a master (see `room.rs`).
+//! 7. A record of another admission is replaced only after a check that this handle's is current.
 
 mod copy;
 mod jump;
@@ -29,7 +30,9 @@ use crate::engine::client::Command;
 use crate::engine::shared::{Core, Membership, RepairReport, until};
 use crate::master::commands::parse;
 use crate::master::commands::scan::Page;
-use crate::master::restart::repair::{Repaired, StorageMark, admission_of, earlier_floor};
+use crate::master::restart::repair::{
+    Repaired, StorageMark, admission_of, earlier_floor, is_of_another,
+};
 use crate::master::{Fault, FaultKind, REPAIR_KEY, Reason, ask, swap, swapped, time_or_own};
 use crate::quorum::{Fence, Marker, Moment, RepairStep, RestartPolicy, ServerTime};
 use crate::sys::clock;
@@ -414,6 +417,14 @@ impl Repairs {
     ) -> Result<(bool, Vec<u8>), Fault> {
         let key = self.engine.core.written_record_key(master, REPAIR_KEY);
         let admission = self.admission.admission(master).unwrap_or_default();
+
+        // Either that record is outdated or this handle is, since an idle one can miss a new admission.
+        if let [old, _] = arguments
+            && is_of_another(old, &admission)
+        {
+            self.check_admission(master).await?;
+        }
+
         let write = match arguments {
             [old, new] if self.needs_mark(old, &admission) => {
                 let mark = StorageMark::split(old).1.unwrap_or(StorageMark::New);
@@ -425,6 +436,17 @@ impl Repairs {
         let reply = self.engine.query(master, write).await?;
         let (wrote, [record, ..]) = swapped(&reply)?;
         Ok((wrote, record))
+    }
+
+    /// Fails if the admission of `master` has changed, and has its marker read again.
+    async fn check_admission(&self, master: usize) -> Result<(), Fault> {
+        let Some(check) = self.admission.continuity_check(master) else {
+            return Ok(());
+        };
+        let command = Command::Checked(Vec::new(), Some(check));
+        let reply = self.engine.request(master, command).await;
+        self.admission.handle_checked(master, &reply);
+        reply.map(drop)
     }
 
     /// Asks whether `master` may have evicted permanent keys by now.

@@ -67,6 +67,12 @@ impl Repaired {
     }
 }
 
+/// Whether `record` is about another admission than this one.
+pub(crate) fn is_of_another(record: &[u8], admission: &str) -> bool {
+    let named = record.split(|byte| *byte == b';').next();
+    named.is_some_and(|named| !named.is_empty() && named != admission.as_bytes())
+}
+
 /// The clock floor in a record, also in that of an earlier admission.
 pub(crate) fn recorded_floor(record: &[u8]) -> Option<Fence> {
     let (record, _) = StorageMark::split(record);

@@ -1,8 +1,12 @@
 //! When a handle repairs masters without being asked to.
 
 use super::intercept::{Gate, LOADING, answer};
-use super::{MOMENT, builder, connect, lose_data, masters, next_token, recorded_repair, until};
+use super::{
+    MOMENT, builder, connect, lose_data, mark, masters, next_token, recorded_repair, set, until,
+};
 use crate::lock::Restarts;
+use crate::master::REPAIR_KEY;
+use crate::master::restart::repair::{Repaired, admission_of};
 use crate::simulation::cases::races::passes_with;
 use crate::simulation::plan::TTL;
 use crate::simulation::time::{sleep, span};
@@ -37,6 +41,28 @@ fn a_failed_repair_is_tried_again() {
 
         answer(world, 2, &[]);
         until(|| recorded_repair(world, 0).is_some()).await;
+    });
+}
+
+/// A flush breaks no connection, nor does a user with `INFO` who fills in the marker's `run_id`.
+#[test]
+fn a_handle_that_has_missed_an_admission_keeps_its_record() {
+    passes_with(&masters(3), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        lose_data(world, &redlock, &[0]).await;
+        answer(world, 2, &[("SCAN", LOADING)]);
+        next_token(&redlock, "a").await;
+        sleep(TTL).await;
+
+        // Other clients admit the master again, and repair it.
+        let server = world.server_of(0);
+        mark(server, world.marker(0).unwrap().since.plus(span(1)));
+        let admission = admission_of(world.marker(0).unwrap());
+        set(server, REPAIR_KEY, Repaired::default().record(&admission));
+
+        answer(world, 2, &[]);
+        sleep(4 * TTL).await;
+        assert_eq!(recorded_repair(world, 0), Some(Repaired::default()));
     });
 }
 
