@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 
 import pytest
 import redis
@@ -116,6 +117,7 @@ def test_thousand_tasks_each_get_a_watchdog(own, admin):
 @pytest.mark.parametrize("timeout", [30, None])
 def test_subclass_that_sets_the_key_itself_starts_no_native_client(own, monkeypatch, timeout):
     class Own(compat.Lock):
+        @functools.wraps(compat.Lock.do_acquire)  # This imitates the method's module.
         def do_acquire(self, token):
             return self.redis.set(self.name, token, nx=True)
 

@@ -89,7 +89,7 @@ class _PlainLock(Judge):
 
     def _is_sure_to_run_script(self) -> bool:
         """A subclass's `do_acquire` may set the key itself, and then needs no native client."""
-        return getattr(self.do_acquire, "__module__", None) == __package__
+        return _module_of(getattr(self.do_acquire, "__func__", None)) == __package__
 
     async def _acquire_within(
         self, server: Server, sleep: float | None, limit: float | None, given: Any
@@ -375,9 +375,13 @@ class _PlainLock(Judge):
 
 
 def _is_stock(method: object) -> bool:
-    """Whether it is redis-py's own. A wrapper can imitate its name, `__class__` and equality."""
-    modules = "redis.lock", "redis.asyncio.lock"
-    return type(method) is FunctionType and method.__globals__.get("__name__") in modules
+    """Whether it is redis-py's own."""
+    return _module_of(method) in ("redis.lock", "redis.asyncio.lock")
+
+
+def _module_of(function: object) -> str | None:
+    """Where it was written. A wrapper can imitate its `__module__`, `__class__` and equality."""
+    return function.__globals__.get("__name__") if type(function) is FunctionType else None
 
 
 def _new_token() -> bytes:
