@@ -224,7 +224,15 @@ async fn a_user_without_the_floors_shares_names_with_one_who_has_them() {
 async fn raising_a_counter_moves_no_other_name() {
     let fleet = undeclared(3);
     let redlock = ready(fleet.urls()).await;
-    next_token(&redlock, "a").await;
+
+    // A slow master's storage starts with a later lock, and until then it gets no second round.
+    let has_started = |server: &Server| server.exists("quorumlock:floor:all");
+    let start = async {
+        while !fleet.iter().all(has_started) {
+            next_token(&redlock, "a").await;
+        }
+    };
+    tokio::time::timeout(GENEROUS, start).await.unwrap();
 
     let seen = Fence::new(1 << 52).unwrap();
     let counter = "quorumlock:fence:locks:a";

@@ -3,7 +3,7 @@
 use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster, Server};
 use std::time::Duration;
 
-use crate::support::{WAIT_LIMIT, on, on_urls, output, words};
+use crate::support::{copy_to_all, on, on_urls, output, words};
 
 const CART: &str = r#"{"cart":[1,2]}"#;
 const TOKEN: &str = "00112233445546778899aabbccddeeff";
@@ -46,7 +46,7 @@ fn every_kind_of_our_locks_is_deleted() {
     let fleet = Fleet::start(3);
     for kind in ["", "--fenced", "--shared", "--permits 1"] {
         output(on(&fleet), words(&format!("acquire k --ttl 1m {kind}"))).expect(0);
-        fleet.assert_key_on_all("k", WAIT_LIMIT);
+        copy_to_all(&fleet, "k");
         fleet[0].command(&words("DEL quorumlock:holder:k")).unwrap();
 
         let said = output(on(&fleet), words("release k --force"));
@@ -139,7 +139,7 @@ fn a_master_that_misses_the_first_read_keeps_its_lock_and_is_reported() {
 fn a_hung_minority_does_not_stop_the_release_of_a_lock() {
     let fleet = Fleet::start(3);
     output(on(&fleet), words("acquire k --ttl 1m")).expect(0);
-    fleet.assert_key_on_all("k", WAIT_LIMIT);
+    copy_to_all(&fleet, "k");
     fleet[0].pause();
 
     let said = output(on(&fleet), words("release k --force --timeout 2s"));

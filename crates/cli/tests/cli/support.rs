@@ -339,3 +339,14 @@ pub(crate) fn sentinel(folder: &Path) -> ServerBuilder {
     write_program(&script, text);
     Server::builder().flavour(Flavour::Path(script))
 }
+
+/// Copies a lock to the masters that lack it, since `acquire` exits without waiting for a slow one.
+pub(crate) fn copy_to_all(fleet: &Fleet, key: &str) {
+    let holder = &fleet[fleet.holders(key)[0]];
+    let value = String::from_utf8(holder.get(key).unwrap()).unwrap();
+    let ttl = holder.pttl(key).unwrap().as_millis().to_string();
+    for server in fleet.iter() {
+        let set = ["SET", key, &value, "NX", "PX", &ttl];
+        server.command(&set).unwrap();
+    }
+}

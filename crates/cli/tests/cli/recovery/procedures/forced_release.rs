@@ -2,7 +2,7 @@
 
 use super::{operator, start, teams};
 use crate::recovery::Shell;
-use crate::support::WAIT_LIMIT;
+use crate::support::copy_to_all;
 
 #[test]
 fn a_forced_release_frees_a_lock_only_on_a_quorum_that_votes() {
@@ -11,7 +11,7 @@ fn a_forced_release_frees_a_lock_only_on_a_quorum_that_votes() {
     let operator = patient(operator(&fleet.urls()));
     let [team, _] = teams(&fleet.urls()).map(patient);
     team.run("acquire stuck --ttl 9m").expect(0);
-    fleet.assert_key_on_all("locks:stuck", WAIT_LIMIT);
+    copy_to_all(&fleet, "locks:stuck");
 
     fleet[0].restart();
     fleet[1].pause();
