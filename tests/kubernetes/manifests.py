@@ -29,7 +29,10 @@ class Manifests:
         shutil.copytree(ROOT / "docker", self._docker, dirs_exist_ok=True)
 
     def use_release(self):
-        archive = subprocess.check_output(["git", "archive", RELEASE, "docker"], cwd=ROOT)
+        """Keeps today's sidecar, since the nodes have only today's command. With that command, the
+        release's script would mark new masters before anyone can admit them."""
+        paths = ["docker", ":(exclude)docker/kubernetes/scripts/repair"]
+        archive = subprocess.check_output(["git", "archive", RELEASE, *paths], cwd=ROOT)
         subprocess.run(["tar", "--extract"], input=archive, cwd=self.root, check=True)
 
     def write_overlay(self, **fields):
