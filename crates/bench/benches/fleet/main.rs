@@ -14,7 +14,7 @@ mod crowd;
 mod throttle;
 mod usage;
 
-use quorumlock::{Lock, Redlock};
+use quorumlock::{Guard, Lock, Redlock};
 use quorumlock_bench::Report;
 use quorumlock_masters::{Fleet, Group, Server, Stopwatch};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -27,10 +27,12 @@ use tokio::time::sleep;
 use usage::{Meter, Usage};
 
 const SIZES: [u32; 3] = [10, 100, 1_000];
-/// As long as the longest pause between a waiter's attempts.
-const WINDOW: Duration = Duration::from_secs(5);
+/// The period at which an active handle reads `INFO`, so that each window has one such reading.
+const WINDOW: Duration = Duration::from_secs(10);
 /// Longer than it takes for subscriptions to close, and for queue entries to expire.
 const SETTLE: Duration = Duration::from_millis(2_500);
+/// A handle reads each master's marker this often, while it has a lock that is at least as old.
+const HOLD_CHECK: Duration = Duration::from_secs(1);
 /// Above the default, because all handles share one host's cores, and many can wake at once.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -46,7 +48,8 @@ struct Limits {
 const MASTERS: Limits = Limits {
     idle_second: 0.1,
     standby_second: 8.0,
-    cycle: 6.0,
+    // Six, and a share of the periodic reading.
+    cycle: 6.1,
     extension: 5.0,
     recorded_extension: 10.0,
 };
@@ -67,6 +70,8 @@ struct Costs {
     /// For a waiter and a second.
     standby: Usage,
     standby_connections: f64,
+    /// For a handle with a long hold and a second, without its extensions.
+    holder: Usage,
     extension: Usage,
     /// With the renewal of a holder record, which every exclusive lock has after one TTL.
     recorded_extension: Usage,
@@ -105,13 +110,15 @@ impl Clients {
         let idle = self.watch().await;
         let idle_connections = self.meter.connections() / count;
 
-        let extension = self.extensions(self.own_locks(), idle).await;
+        let holding = self.holding().await;
+        let extension = self.extensions(self.own_locks(), holding).await;
         let labelled = self.own_locks().map(|lock| lock.label(""));
-        let recorded_extension = self.extensions(labelled, idle).await;
+        let recorded_extension = self.extensions(labelled, holding).await;
 
         // A thousand cycles a second in all, so that the clients' CPU time is no limit.
         let hold = Duration::from_millis(self.count().into());
-        let cycle = self.cycles(self.own_locks(), hold, idle).await;
+        let base = if hold < HOLD_CHECK { idle } else { holding };
+        let cycle = self.cycles(self.own_locks(), hold, base).await;
         let (standby, standby_connections) = self.standbys(idle).await;
         let hold = Duration::from_millis(1);
         let contended_cycle = self.cycles(self.common_locks("hot"), hold, idle).await;
@@ -121,6 +128,7 @@ impl Clients {
             idle_connections,
             standby,
             standby_connections,
+            holder: holding.beyond(idle).per(count),
             extension,
             recorded_extension,
             cycle,
@@ -128,28 +136,47 @@ impl Clients {
         }
     }
 
-    /// The cost of an extension, while each handle holds one lock.
-    async fn extensions(&self, locks: impl Iterator<Item = Lock>, idle: Usage) -> Usage {
-        // A lock is extended after a third of its TTL, so each is extended twice in the window.
-        let interval = WINDOW / 2;
-
-        // Processes are not in step, so the server cannot serve them in batches. The delays must
-        // not add up, or the first locks would outlast their TTL in the window, and get records.
+    /// Acquires `locks` at even intervals within `span`. Processes are not in step, so the server cannot
+    /// serve them in batches.
+    async fn acquire_all(&self, locks: impl Iterator<Item = Lock>, span: Duration) -> Vec<Guard> {
         let mut acquisitions = JoinSet::new();
         for (index, lock) in (0..).zip(locks) {
-            let delay = interval / 2 * index / self.count();
+            let delay = span * index / self.count();
             acquisitions.spawn(async move {
                 sleep(delay).await;
-                lock.ttl(3 * interval).acquire().await.unwrap()
+                lock.acquire().await.unwrap()
             });
         }
-        let guards = acquisitions.join_all().await;
+        acquisitions.join_all().await
+    }
 
-        let usage = self.watch().await.beyond(idle);
+    /// Measures the usage while the `guards` are held, and then releases them.
+    async fn watch_holds(&self, guards: Vec<Guard>) -> Usage {
+        let usage = self.watch().await;
         for guard in guards {
             assert!(guard.is_held());
             guard.release().await.unwrap();
         }
+        usage
+    }
+
+    /// The usage while each handle holds one lock that it does not extend.
+    async fn holding(&self) -> Usage {
+        let locks = self.own_locks().map(Lock::without_watchdog);
+        let guards = self.acquire_all(locks, HOLD_CHECK).await;
+        self.watch_holds(guards).await
+    }
+
+    /// The cost of an extension, while each handle holds one lock.
+    async fn extensions(&self, locks: impl Iterator<Item = Lock>, holding: Usage) -> Usage {
+        // A lock is extended after a third of its TTL, so each is extended twice in the window.
+        let interval = WINDOW / 2;
+
+        // With longer delays, the first locks would outlast their TTL in the window, and get records.
+        let locks = locks.map(|lock| lock.ttl(3 * interval));
+        let guards = self.acquire_all(locks, interval / 2).await;
+
+        let usage = self.watch_holds(guards).await.beyond(holding);
         usage.per(f64::from(self.count()) / interval.as_secs_f64())
     }
 
@@ -158,7 +185,7 @@ impl Clients {
         &self,
         locks: impl Iterator<Item = Lock>,
         hold: Duration,
-        idle: Usage,
+        base: Usage,
     ) -> Usage {
         let cycles = Arc::new(AtomicU32::new(0));
         let mut tasks = JoinSet::new();
@@ -175,7 +202,7 @@ impl Clients {
         sleep(SETTLE).await;
 
         cycles.store(0, Ordering::Relaxed);
-        let usage = self.watch().await.beyond(idle);
+        let usage = self.watch().await.beyond(base);
         let rate = f64::from(cycles.load(Ordering::Relaxed)) / WINDOW.as_secs_f64();
         println!("  {rate:.0} cycles/s with holds of {hold:?}");
 
@@ -214,6 +241,7 @@ impl Clients {
 fn print(costs: &Costs) {
     println!("  an idle handle, each second {}", costs.idle);
     println!("  a standby, each second      {}", costs.standby);
+    println!("  a holder, each second       {}", costs.holder);
     println!("  an extension                {}", costs.extension);
     println!("  the same with its record    {}", costs.recorded_extension);
     println!("  a cycle on its own name     {}", costs.cycle);
@@ -227,6 +255,7 @@ fn check_counts(costs: &Costs, limits: &Limits, report: &mut Report) {
     for (what, usage, limit) in [
         ("an idle handle's second", costs.idle, limits.idle_second),
         ("a standby's second", costs.standby, limits.standby_second),
+        ("a holder's second", costs.holder, 1.3),
         ("an extension", costs.extension, limits.extension),
         (
             "an extension with its record",
