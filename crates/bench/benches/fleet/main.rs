@@ -27,7 +27,7 @@ use tokio::time::sleep;
 use usage::{Meter, Usage};
 
 const SIZES: [u32; 3] = [10, 100, 1_000];
-/// The period at which an active handle reads `INFO`, so that each window has one such reading.
+/// The period at which a handle reads `INFO`, so that each window has one such reading.
 const WINDOW: Duration = Duration::from_secs(10);
 /// Longer than it takes for subscriptions to close, and for queue entries to expire.
 const SETTLE: Duration = Duration::from_millis(2_500);
@@ -46,9 +46,10 @@ struct Limits {
 }
 
 const MASTERS: Limits = Limits {
-    idle_second: 0.1,
+    // Two commands in each window.
+    idle_second: 0.25,
     standby_second: 8.0,
-    // Six, and a share of the periodic reading.
+    // Six, with room for the cycles that the window cuts.
     cycle: 6.1,
     extension: 5.0,
     recorded_extension: 10.0,
