@@ -300,7 +300,7 @@ impl Supervisor {
             )
         });
         let replaced = self.find_new_primary(socket).map(|next| {
-            let detail = "its group has another primary";
+            let detail = "it has failed to confirm, and may have been replaced";
             (
                 Fault::with_detail(FaultKind::Redirected, detail),
                 Some(next),
