@@ -221,6 +221,8 @@ pub enum Reason {
     EvictedRecord,
     /// The restart marker cannot be parsed, so its maximum TTL is not the problem.
     MalformedMarker,
+    /// The server has rejected a confirmation for its own state, which says nothing about its role.
+    RejectedConfirmation,
     /// A request to PostgreSQL timed out, but had begun only after the end of the wait.
     LateRequest,
     /// PostgreSQL agreed to TLS that the URL does not require, but the handshake timed out.

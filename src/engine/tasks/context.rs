@@ -100,6 +100,10 @@ impl TaskContext {
         self.link(master).set_status(status, clock::now());
     }
 
+    pub(super) fn handle_confirmed_elsewhere(&self, master: usize) -> bool {
+        self.link(master).handle_confirmed_elsewhere()
+    }
+
     pub(super) fn handle_reopen_failure(&self, master: usize, fault: Fault) {
         self.link(master).handle_reopen_failure(fault);
     }

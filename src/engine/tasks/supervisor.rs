@@ -21,7 +21,7 @@ use crate::sys::{clock, random};
 use futures_util::future::{LocalBoxFuture, OptionFuture};
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
-use redis::{Cmd, RedisResult, Value};
+use redis::{Cmd, Pipeline, RedisResult, Value};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,9 +55,13 @@ type End = (Fault, Option<Socket>);
 
 impl Socket {
     async fn write(&self, batch: Arc<Encoded>) -> RedisResult<Vec<Value>> {
+        self.send(&batch.pipeline).await
+    }
+
+    async fn send(&self, pipeline: &Pipeline) -> RedisResult<Vec<Value>> {
         let mut connection = self.connected.connection.clone();
         connection
-            .send_packed_commands(&batch.pipeline, 0, batch.pipeline.len())
+            .send_packed_commands(pipeline, 0, pipeline.len())
             .await
     }
 }
@@ -362,7 +366,7 @@ impl Supervisor {
         }
     }
 
-    /// Returns a socket to another process, once this one is doubted and the group's URL leads there.
+    /// Returns a socket whose server confirms, while that of this one fails to.
     ///
     /// The true primary can reject requests too, and may then accept no new connection. So its socket
     /// stays in use meanwhile.
@@ -372,14 +376,31 @@ impl Supervisor {
             sleep(STABLE_AFTER).await;
             socket.doubted.notified().await;
 
-            // Without `INFO`, only a confirmation on the new socket can tell the two apart.
-            if let Ok(next) = self.open(&[]).await
-                && next.connected.objection.is_none()
+            // If the same process confirms, it has recovered, and the doubt is over.
+            if let Some(next) = self.open_confirmed().await
+                && self.engine.handle_confirmed_elsewhere(self.master)
                 && (own.is_none() || next.connected.identity.run_id != *own)
             {
                 return next;
             }
         }
+    }
+
+    /// Opens a socket, and returns it if a majority of the group follows its server.
+    async fn open_confirmed(&self) -> Option<Socket> {
+        let timeout = self.engine.core.settings.connect_timeout;
+        let confirmation = self.engine.group(self.master).confirmation(timeout)?;
+        let opened = self.open(&[]).await.ok();
+        let socket = opened.filter(|socket| socket.connected.objection.is_none())?;
+
+        let mut pipeline = Pipeline::new();
+        for command in confirmation.commands() {
+            pipeline.add_command(command);
+        }
+
+        let sent = until(self.engine.connect_deadline(), socket.send(&pipeline));
+        let mut replies = sent.await?.ok()?;
+        confirmation.verify(&mut replies).is_ok().then_some(socket)
     }
 
     /// Returns a new socket, once this one may be wrong about the ledger.

@@ -6,7 +6,7 @@
 use super::{Group, links};
 use crate::master::commands::parse;
 use crate::master::net::connect::field;
-use crate::master::{CONFIRM_KEY, Fault, FaultKind, Script, ask};
+use crate::master::{CONFIRM_KEY, Fault, FaultKind, Reason, Script, ask};
 use crate::quorum::{Replication, must_confirm};
 use redis::{Cmd, Value};
 use std::time::Duration;
@@ -111,7 +111,7 @@ impl Confirmation {
             let reply = was_sent
                 .then(|| parse::into_result(replies.pop()))
                 .transpose();
-            reply.map_err(|fault| unconfirmed(fault.in_cluster().to_string()))
+            reply.map_err(|fault| unconfirmed_for(fault.in_cluster()))
         };
         let later_list = pop(self.surveys);
         let later_info = pop(self.surveys);
@@ -182,6 +182,17 @@ impl Confirmation {
 
 fn unconfirmed(detail: String) -> Fault {
     Fault::with_detail(FaultKind::Unconfirmed, detail)
+}
+
+/// The fault of a confirmation of which one command has failed with `cause`.
+fn unconfirmed_for(cause: Fault) -> Fault {
+    use FaultKind::{Busy, Loading, Misconfigured, OutOfMemory};
+
+    let fault = unconfirmed(cause.to_string());
+    match cause.kind() {
+        Busy | Loading | Misconfigured | OutOfMemory => fault.because(Reason::RejectedConfirmation),
+        _ => fault,
+    }
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ mod first_use;
 mod maintenance;
 mod old_links;
 mod other_cluster;
+mod rejections;
 mod replication;
 mod returning;
 mod rotation;

@@ -6,7 +6,6 @@ use crate::support::{block_on, eventually, flavours, secs};
 use futures_util::future::join_all;
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Group, SentinelGroup, Server};
-use std::fs;
 use std::time::Duration;
 
 const TTL: Duration = secs(60);
@@ -65,42 +64,6 @@ fn a_full_primary_extends_and_releases() {
                 assert_eq!(command(node, "PTTL quorumlock:confirm"), "-1");
             }
         }
-    });
-}
-
-/// It cannot confirm either, and the client's password is no longer valid for a new connection.
-#[test]
-fn a_primary_that_cannot_save_for_a_while_is_named_and_costs_no_lock() {
-    block_on(async {
-        let group = Group::start(2);
-        command(&group[0], "ACL SETUSER app on >old ~* &* +@all");
-        let url = group.url(0).replace("://", "://app:old@");
-        let redlock = admitted(&url, TTL).await;
-        let guard = acquire(&redlock, "a").await;
-        command(&group[0], "ACL SETUSER app <old >new");
-        let save = |rule| group[0].command(&["CONFIG", "SET", "save", rule]).unwrap();
-
-        // A snapshot cannot replace a folder.
-        let snapshot = group[0].folder().join("dump.rdb");
-        drop(fs::remove_file(&snapshot));
-        fs::create_dir(snapshot).unwrap();
-        save("3600 1");
-        command(&group[0], "BGSAVE SCHEDULE");
-        let has_failed = || command(&group[0], "INFO persistence").contains("bgsave_status:err");
-        assert!(eventually(GROUP_LIMIT / 2, has_failed).await);
-
-        // The second refusal would show it if the first had closed the socket.
-        for _ in 0..2 {
-            let error = redlock.lock("b").try_acquire().await.unwrap_err();
-            let message = error.to_string();
-            assert!(message.contains("MISCONF"), "{message}");
-            assert!(!message.contains("replicas"), "{message}");
-        }
-
-        save("");
-        guard.extend(TTL).await.unwrap();
-        assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-        drop(acquire(&redlock, "b").await);
     });
 }
 
