@@ -7,7 +7,7 @@ use crate::simulation::checks::HEALTHY_GAP;
 use crate::simulation::history::History;
 use crate::simulation::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job, Job::*, Kind::*, Link, Millis, Plan,
-    Procedure::*, TTL, Threads, Usage::*,
+    Procedure::*, Step, TTL, Threads, Trigger, Usage::*,
 };
 use crate::simulation::{search, world};
 
@@ -397,5 +397,41 @@ fn a_master_that_reconnects_during_an_extension_gets_the_key_without_a_pause() {
         masters: 5,
         duration: 16_000,
         ..plan(vec![client(Leader, 60_000, 200), crowd], faults)
+    });
+}
+
+/// The third client last saw master 0 in a roll call. Long after its end, another quarantine ends,
+/// so that only this master is missing for a quorum.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn a_wait_is_not_prolonged_for_a_roll_call_whose_time_has_passed() {
+    let waiting = |wait, tasks, hold| Client {
+        wait,
+        tasks,
+        ..client(Fenced, hold, 500)
+    };
+    let clients = vec![
+        client(Exclusive, 9_000, 2_000),
+        waiting(0, 1, 9_000),
+        waiting(300, 3, 2_000),
+    ];
+
+    let flush = |(master, at)| Fault(Flush(master), at, at + 5);
+    let faults = [(0, 2_751), (2, 2_751), (1, 3_283), (2, 3_283)].map(flush);
+    let trigger = Trigger {
+        step: Step::Acquire,
+        client: None,
+        from: 3_460,
+        skip: 0,
+        faults: [(0, 6), (1, 6), (2, 6)].map(flush).into(),
+    };
+
+    passes(&Plan {
+        seed: 416_540_280,
+        info: false,
+        ttl: 9_000,
+        duration: 21_460,
+        triggers: vec![trigger],
+        ..plan(clients, faults.into())
     });
 }
