@@ -181,6 +181,7 @@ impl Fixture {
                 may_repeat: false,
                 floor: None,
                 bounded: Members::NONE,
+                missed_a_voter: false,
             };
             self.client.begin_attempt(acquire, Some(counters), self.now);
         }

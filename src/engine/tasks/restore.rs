@@ -130,6 +130,7 @@ impl Restorer {
             may_repeat: false,
             floor: self.repairs.floor.get(),
             bounded: self.bounded(),
+            missed_a_voter: false,
         };
         let mut trusted = voters;
         for master in voters.iter() {
@@ -172,6 +173,7 @@ impl Restorer {
         // (invariant 2).
         counters.floor = self.repairs.floor.get();
         counters.bounded = self.bounded();
+        counters.missed_a_voter = !self.engine.voters().without(voters).is_empty();
         let intact = counters.intact.iter();
         counters.intact = intact.filter(|master| run.is_unchanged(*master)).collect();
         counters

@@ -435,3 +435,36 @@ fn a_wait_is_not_prolonged_for_a_roll_call_whose_time_has_passed() {
         ..plan(clients, faults.into())
     });
 }
+
+/// The third master ends its roll call while the counters are restored on the others, of which one
+/// then rejects the request.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn a_single_try_is_repeated_with_a_master_that_its_restoration_has_missed() {
+    let leader = |wait, tasks, hold| Client {
+        wait,
+        tasks,
+        aligned: true,
+        ..client(Leader, hold, 2_000)
+    };
+    let trigger = Trigger {
+        step: Step::Acquire,
+        client: None,
+        from: 387,
+        skip: 2,
+        faults: vec![Fault(Reject(0, "MISCONF"), 0, 9)],
+    };
+
+    passes(&Plan {
+        seed: 416_545_704,
+        floors: true,
+        declared_new: false,
+        names: 16,
+        duration: 10_000,
+        triggers: vec![trigger],
+        ..plan(
+            vec![leader(0, 1, 200), leader(FOREVER, 0, 3_000)],
+            Vec::new(),
+        )
+    });
+}
