@@ -8,7 +8,7 @@ use super::plan::{
 use super::time::now;
 use crate::config::Topology;
 use crate::lock::Restarts;
-use crate::quorum::quorum_of;
+use crate::quorum::{MarkerState, quorum_of};
 use crate::sys::lock;
 
 /// The time that a client gets to reconnect after a fault.
@@ -294,10 +294,19 @@ impl<'a> Health<'a> {
             && (!self.is_max_ttl_in_doubt() || self.knows_max_ttl(request))
     }
 
-    /// Whether the client reached a master whose marker certainly has the right maximum TTL.
+    /// Whether the client reached a master whose marker certainly has the right maximum TTL. One that
+    /// has never ended its roll call has no say against members.
     pub(super) fn knows_max_ttl(self, request: &Request) -> bool {
+        let stays_fresh = |master: usize| {
+            let changes = lock(&self.history.markers);
+            let last = changes.iter().rfind(|change| change.server == master);
+            last.and_then(|change| change.marker)
+                .is_some_and(|marker| marker.state == MarkerState::Fresh)
+        };
         let knows = |master: &usize| {
-            self.is_link_healthy(request.client, *master) && self.restarted(*master).is_none()
+            self.is_link_healthy(request.client, *master)
+                && self.restarted(*master).is_none()
+                && !stays_fresh(*master)
         };
         request.list.iter().any(knows)
     }

@@ -8,7 +8,7 @@ use super::super::time::now;
 use super::super::world::World;
 use super::holds::{has_keys, valid_until};
 use super::ledgers::has_evicted_locks;
-use super::roll_calls::time_in_roll_calls;
+use super::roll_calls::{has_marker_changed, time_in_roll_calls};
 use super::{Check, Violation};
 use crate::answer::MasterAnswer;
 use crate::error::{Error, ErrorKind};
@@ -305,6 +305,14 @@ fn is_wrongly_blamed(
         // Its roll call can end a moment after that of a quorum.
         Some(FaultKind::NotAdmitted)
             if !error.is_unreachable() && time_in_roll_calls(history, asked, call.until) > 0 =>
+        {
+            true
+        }
+        // A marker that an operator has rewritten is read again, at the client's next request.
+        Some(FaultKind::NotAdmitted)
+            if !error.is_unreachable()
+                && plan.procedure.is_some()
+                && has_marker_changed(history, request.built + RECOVERY, call.until) =>
         {
             true
         }

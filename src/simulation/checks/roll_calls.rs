@@ -3,7 +3,7 @@
 //! A loss is *harmless* if all masters lose their markers at once, no process ends, and no long hold
 //! loses its keys. It must cost one roll call and nothing else.
 
-use super::super::health::Health;
+use super::super::health::{Health, RECOVERY};
 use super::super::history::{Call, History, Hold};
 use super::super::network::MarkerChange;
 use super::super::plan::{FOREVER, Fault, Kind, Millis, Plan, ROLL_CALL, SHORT_HOLD, TIMEOUT};
@@ -103,14 +103,23 @@ pub(super) fn roll_call_allowance(plan: &Plan, history: &History, call: &Call) -
     waited + attempts + if may_miss_the_end { WAIT_LIMIT } else { 0 }
 }
 
-/// How long a call that has met a flush may wait to learn whether a roll call follows.
+/// Whether any server's marker has changed in `from..=until`, so that clients must read it again.
+pub(super) fn has_marker_changed(history: &History, from: Millis, until: Millis) -> bool {
+    let changes = lock(&history.markers);
+    changes.iter().any(|it| (from..=until).contains(&it.at))
+}
+
+/// How long a call that has met a flush may wait to learn whether a roll call follows. Until it has
+/// read a changed marker, it cannot tell that from a flush.
 pub(super) fn flush_allowance(history: &History, call: &Call) -> Millis {
     let erases = |fault: &Fault| {
         matches!(fault.0, Kind::Flush(_) | Kind::Evict(_) | Kind::Fill(..)) && fault.1 <= call.until
     };
     let answers = call.error.iter().flat_map(|error| error.masters());
     let mut faults = answers.filter_map(|answer| answer.answer().fault_kind());
-    match faults.any(|kind| kind == FaultKind::NotAdmitted) && history.faults.iter().any(erases) {
+    let may_be_flushed = history.faults.iter().any(erases)
+        || has_marker_changed(history, call.from.saturating_sub(RECOVERY), call.until);
+    match faults.any(|kind| kind == FaultKind::NotAdmitted) && may_be_flushed {
         true => CONNECT_TIMEOUT,
         false => 0,
     }

@@ -73,17 +73,19 @@ fn absences(
             return Vec::new();
         }
 
-        // It counts as away throughout. But when it was cut off shows whether that hit a new lock.
+        // It counts as away throughout. But when it was cut off or failed over shows whether that hit
+        // a new lock.
         let reaches_a_node = |link: Link| {
             NODES
                 .chain([0])
                 .any(|node| link.covers(request.client, node))
         };
-        let cuts = history
-            .faults
-            .iter()
-            .filter(|fault| matches!(fault.0, Kind::Cut(link, _) if reaches_a_node(link)));
-        return cuts
+        let interruptions = history.faults.iter().filter(|fault| match fault.0 {
+            Kind::Cut(link, _) => reaches_a_node(link),
+            Kind::Failover(..) => true,
+            _ => false,
+        });
+        return interruptions
             .map(|Fault(_, from, until)| (*from, until.saturating_add(HEALTHY_GAP)))
             .chain([(0, FOREVER)])
             .collect();
