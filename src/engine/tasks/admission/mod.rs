@@ -227,7 +227,7 @@ impl AdmissionDriver {
 
         // A roll call whose time has passed needs only its last write, for which no wait is prolonged.
         let is_running = |voter: &Voter| match voter.verdict {
-            Verdict::Undecided { until: Some(end) } => voter.is_in_roll_call && end > now,
+            Verdict::Undecided { until: Some(end) } => voter.is_in_roll_call && now < end,
             _ => false,
         };
         let takes_time = awaits_ledgers || voters.iter().any(is_running);
