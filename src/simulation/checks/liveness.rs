@@ -163,7 +163,9 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
     let (from, until) = free_stretches(demand, holds(plan, history).chain(waiting))
         .into_iter()
         .find(|(from, until)| {
-            let mut starts = (*from..until.saturating_sub(CALM_LIMIT)).step_by(250);
+            // No client can serve a task that sleeps, but one pause must be enough for a free lock.
+            let last_start = until.saturating_sub(CALM_LIMIT + demand.longest_pause);
+            let mut starts = (*from..last_start).step_by(250);
             starts.any(|from| is_starved(from, *until))
                 || outlasts_roll_calls(plan, history, *from, *until)
         })?;

@@ -108,7 +108,7 @@ impl Task<'_> {
 
     /// Calls until it gets the lock, or the handle is closed. Also returns when the last call began.
     async fn acquire(self, request: &Request, owner: &Owner) -> Option<(Guard, Millis)> {
-        let _demand = self.demand(request);
+        let (index, _demand) = self.demand(request);
         while !self.is_closed.get() {
             let (call, asked) = (self.call(request), now());
             let acquired = match request.job {
@@ -120,18 +120,23 @@ impl Task<'_> {
                 Ok(guard) => return Some((guard, asked)),
                 Err(error) => call.fail(error),
             }
-            self.back_off().await;
+            self.back_off(index).await;
         }
         None
     }
 
-    async fn back_off(self) {
-        sleep(up_to(RETRY * self.client.tasks.min(5) as u64)).await;
+    async fn back_off(self, demand: usize) {
+        let pause = up_to(RETRY * self.client.tasks.min(5) as u64);
+        sleep(pause).await;
+
+        let longest = &mut self.world.history.borrow_mut().demands[demand].longest_pause;
+        *longest = pause.max(*longest);
     }
 
     /// Leaves it to `Lock::run` to cancel the work and to release.
     async fn run_under(self, request: &Request, owner: &Owner) {
-        let demand = Cell::new(Some(self.demand(request)));
+        let (index, demand) = self.demand(request);
+        let demand = Cell::new(Some(demand));
         while !self.is_closed.get() {
             let (call, asked) = (Cell::new(Some(self.call(request))), now());
             let work = async |held| {
@@ -151,7 +156,7 @@ impl Task<'_> {
                 Err(RunError::NotAcquired(error)) => call.take().unwrap().fail(error),
                 Err(_) => return,
             }
-            self.back_off().await;
+            self.back_off(index).await;
         }
     }
 

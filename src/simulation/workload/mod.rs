@@ -167,16 +167,19 @@ impl<'a> Task<'a> {
         }
     }
 
-    /// Records a demand, which lasts until the result is dropped.
-    fn demand(self, request: &Request) -> impl Drop + use<'a> {
+    /// Records a demand. Returns its index, and a value whose drop ends it.
+    fn demand(self, request: &Request) -> (usize, impl Drop + use<'a>) {
         let demands = &mut self.world.history.borrow_mut().demands;
         let (index, request) = (demands.len(), request.clone());
         demands.push(Demand {
             request,
             from: now(),
             until: FOREVER,
+            longest_pause: 0,
         });
-        OnDrop(move || self.world.history.borrow_mut().demands[index].until = now())
+
+        let end = move || self.world.history.borrow_mut().demands[index].until = now();
+        (index, OnDrop(end))
     }
 
     fn call(self, request: &Request) -> Calling<'a> {

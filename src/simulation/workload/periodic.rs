@@ -29,7 +29,7 @@ impl<'a> Task<'a> {
         let (was_recorded, began) = (self.is_on_a_quorum(request, key), Cell::new(0));
         let valid_until = Cell::new(0);
         let (demand, call) = (
-            Cell::new(Some(self.demand(request))),
+            Cell::new(Some(self.demand(request).1)),
             Cell::new(Some(self.call(request))),
         );
         let work = async |held| {
