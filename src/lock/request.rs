@@ -374,6 +374,7 @@ impl Lock {
             deadline: None,
             fanout: Fanout::All,
             skips_slow: false,
+            awaits_counters: false,
         })
     }
 }

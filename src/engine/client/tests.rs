@@ -153,6 +153,7 @@ impl Fixture {
             deadline,
             fanout: Fanout::All,
             skips_slow: false,
+            awaits_counters: false,
         }
     }
 
@@ -181,7 +182,7 @@ impl Fixture {
                 may_repeat: false,
                 floor: None,
                 bounded: Members::NONE,
-                missed_a_voter: false,
+                is_hurried: false,
             };
             self.client.begin_attempt(acquire, Some(counters), self.now);
         }

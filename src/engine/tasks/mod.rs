@@ -97,9 +97,7 @@ impl Tasks {
             let request = &acquire.request;
             let left = now.until(request.end());
             let timeout = engine.quorum_config.timeout_for(request.lease.ttl());
-            let restored = tasks
-                .restorer
-                .restore_counters(&request.keys, timeout, left);
+            let restored = tasks.restorer.restore_counters(request, timeout, left);
             let counters = restored.await;
             engine.begin_attempt(acquire, counters);
         });

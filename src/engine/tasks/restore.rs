@@ -18,7 +18,7 @@ use super::TaskContext;
 use super::admission::AdmissionDriver;
 use super::repair::{Repairs, repair_reads};
 use crate::engine::client::{Command, Counters, Replay};
-use crate::engine::shared::until;
+use crate::engine::shared::{AcquireRequest, until};
 use crate::master::commands::counters::storage_of;
 use crate::master::commands::parse;
 use crate::master::restart::repair::earlier_floor;
@@ -43,7 +43,10 @@ type RestoredCounters = BTreeMap<(usize, Key), (Arc<str>, bool)>;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
+    /// Slow masters are left out once enough others have answered.
     BeforeAttempt,
+    /// Those others have not sufficed, since a master can answer a read and still reject the lock.
+    BeforeRetry,
     /// For the masters that were too slow. A counter may now be the attempt's own.
     BesideAttempt,
 }
@@ -65,7 +68,7 @@ impl Restorer {
         }
     }
 
-    /// Restores the counters of `keys` on as many masters as possible within `timeout`, or within
+    /// Restores the counters of a `request` on as many masters as possible within `timeout`, or within
     /// what is `left` of the caller's wait. Requests get the whole `timeout`, since it also says when
     /// replicas or a socket have failed.
     ///
@@ -73,18 +76,22 @@ impl Restorer {
     /// A dropped future may have raised counters, which is harmless.
     pub(super) async fn restore_counters(
         self: &Rc<Self>,
-        keys: &Keys,
+        request: &AcquireRequest,
         timeout: Duration,
         left: Duration,
     ) -> Counters {
-        let limit = timeout.min(left);
+        let (keys, limit) = (&request.keys, timeout.min(left));
+        let stage = match request.awaits_counters {
+            true => Stage::BeforeRetry,
+            false => Stage::BeforeAttempt,
+        };
         self.repairs.enable();
-        let counters = self
-            .restore_with(keys, timeout, limit, Stage::BeforeAttempt)
-            .await;
+        let mut counters = self.restore_with(keys, timeout, limit, stage).await;
+
         // Otherwise a master that is always slower than the others would never be restored.
         let usable = self.engine.links().usable(clock::now());
         if !usable.without(counters.intact).is_empty() {
+            counters.is_hurried = stage == Stage::BeforeAttempt;
             let restorer = Rc::clone(self);
             let keys = keys.clone();
             self.engine.spawn(async move |_| {
@@ -118,7 +125,7 @@ impl Restorer {
             timeout,
             grace: match stage {
                 Stage::BeforeAttempt => GRACE,
-                Stage::BesideAttempt => limit,
+                Stage::BeforeRetry | Stage::BesideAttempt => limit,
             },
             stage,
         };
@@ -130,7 +137,7 @@ impl Restorer {
             may_repeat: false,
             floor: self.repairs.floor.get(),
             bounded: self.bounded(),
-            missed_a_voter: false,
+            is_hurried: false,
         };
         let mut trusted = voters;
         for master in voters.iter() {
@@ -173,7 +180,6 @@ impl Restorer {
         // (invariant 2).
         counters.floor = self.repairs.floor.get();
         counters.bounded = self.bounded();
-        counters.missed_a_voter = !self.engine.voters().without(voters).is_empty();
         let intact = counters.intact.iter();
         counters.intact = intact.filter(|master| run.is_unchanged(*master)).collect();
         counters
@@ -357,7 +363,7 @@ impl Run<'_> {
             let note = admission.filter(|_| readings.may_note.contains(master));
             let note = note.map(|admission| Note {
                 admission,
-                may_last: self.stage == Stage::BeforeAttempt,
+                may_last: self.stage != Stage::BesideAttempt,
             });
             let is_bounded = self.restorer.repairs.creates_floors(master);
             let floors = engine.floors(master);

@@ -230,3 +230,19 @@ async fn a_strict_client_does_not_accept_a_roll_call_until_it_is_vouched_for() {
     other.admit_masters(&[]).await.unwrap();
     until(&strict, 0, |is| is == Membership::Member).await;
 }
+
+/// The first master answers the reading of the counters, so that the distant one seems dispensable.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_fenced_try_uses_a_distant_master_if_a_near_one_is_full() {
+    let fleet = undeclared(3);
+    await_admission(&ordinary(fleet.urls()).await).await;
+
+    let distant = quorumlock_masters::Relay::to(fleet[2].address());
+    distant.both(Rule::Delay(Duration::from_millis(100)));
+    let urls = [fleet[0].url(), fleet[1].url(), distant.url()];
+    let redlock = connect_all_with(builder_for(urls)).await;
+    command(&fleet[0], "CONFIG SET maxmemory 1");
+
+    let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
+    assert!(!guard.fence_may_repeat());
+}
