@@ -99,8 +99,21 @@ pub(super) fn roll_call_allowance(plan: &Plan, history: &History, call: &Call) -
 
     // After each of two roll calls, a wait gets at least the time of one attempt.
     let waited = time_in_roll_calls(history, call.from, call.until);
-    let attempts = if waited > 0 { 2 * TIMEOUT } else { 0 };
+    let may_meet_one = waited > 0 || may_end_roll_call_late(plan, history, call);
+    let attempts = if may_meet_one { 2 * TIMEOUT } else { 0 };
     waited + attempts + if may_miss_the_end { WAIT_LIMIT } else { 0 }
+}
+
+/// Whether a quarantine that ends about the time of `call` had begun during a roll call. A client
+/// reads the roll call's other masters again only once they can complete a quorum.
+fn may_end_roll_call_late(plan: &Plan, history: &History, call: &Call) -> bool {
+    let recently = call.from.saturating_sub(plan.quarantine() + RECOVERY)..call.until;
+    let mut changes = successions(history).into_iter().map(|(change, _)| change);
+    changes.any(|change| {
+        change.marker.is_some_and(is_quarantine)
+            && recently.contains(&change.at)
+            && time_in_roll_calls(history, change.at, change.at + TIMEOUT) > 0
+    })
 }
 
 /// Whether any server's marker has changed in `from..=until`, so that clients must read it again.

@@ -246,3 +246,23 @@ async fn a_first_fenced_try_uses_a_distant_master_if_a_near_one_is_full() {
     let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
     assert!(!guard.fence_may_repeat());
 }
+
+/// The roll call's last write waits until the silent master has had its time to connect.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_outlasts_an_abandoned_roll_call_beside_a_silent_master() {
+    let fleet = undeclared(3);
+    for server in fleet.iter() {
+        let info = command(server, "INFO server").text();
+        let run_id = info.lines().find_map(|line| line.strip_prefix("run_id:"));
+        let fresh = format!("fresh {} 1700000000000 60000", run_id.unwrap());
+        server
+            .command(&["SET", "quorumlock:member", &fresh])
+            .unwrap();
+    }
+    fleet[2].pause();
+
+    let builder = builder_for(fleet.urls()).connect_timeout(secs(4));
+    let redlock = builder.build().unwrap();
+    let guard = redlock.lock("a").wait(secs(2)).acquire().await.unwrap();
+    assert_eq!(guard.grants(), 2);
+}

@@ -27,9 +27,7 @@ use crate::engine::client::{Link, Voter};
 use crate::engine::shared::{Clearance, until};
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{AdmissionCheck, Fault, FaultKind, LEDGER_KEY, MarkerCheck};
-use crate::quorum::{
-    Known, Marker, MarkerState, Moment, Order, RestartPolicy, ServerTime, Verdict, Write,
-};
+use crate::quorum::{Known, Marker, MarkerState, Moment, Order, RestartPolicy, ServerTime, Write};
 use crate::sys::{clock, lock};
 use futures_util::StreamExt;
 use futures_util::future::join;
@@ -225,17 +223,10 @@ impl AdmissionDriver {
         let awaits_markers =
             state.machine.awaits_roll_call(now) && (0..voters.len()).any(has_roll_call);
 
-        // A roll call whose time has passed needs only its last write, for which no wait is prolonged.
-        let is_running = |voter: &Voter| match voter.verdict {
-            Verdict::Undecided { until: Some(end) } => voter.is_in_roll_call && now < end,
-            _ => false,
-        };
-        let takes_time = awaits_ledgers || voters.iter().any(is_running);
-
         let in_roll_call = awaits_ledgers || awaits_markers;
         let mut roll_call = lock(&self.engine.core.roll_call);
         match (roll_call.end == Moment::MAX, in_roll_call) {
-            (false, true) if takes_time => *roll_call = now..Moment::MAX,
+            (false, true) => *roll_call = now..Moment::MAX,
             (true, false) => roll_call.end = now,
             _ => {}
         }
