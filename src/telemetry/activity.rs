@@ -6,7 +6,7 @@
 //! Invariants:
 //! 1. Each moment of an activity is counted once. Counters are whole numbers, so the fraction of a
 //!    second is carried over to the next report.
-//! 2. A forked child never locks its parent's ledger.
+//! 2. A forked child never locks its parent's registry.
 
 use super::batch::Batch;
 use super::category::Purpose;
@@ -49,18 +49,18 @@ pub(super) struct Labels {
 }
 
 /// The waits and holds that one exporter reports.
-pub(super) struct Ledger {
+pub(super) struct Registry {
     process: u32,
     accounts: Mutex<Accounts>,
 }
 
 /// A wait or a hold, which is counted until this is dropped.
 pub(super) struct Activity {
-    ledger: Arc<Ledger>,
+    registry: Arc<Registry>,
     id: usize,
 }
 
-impl Ledger {
+impl Registry {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
             process: process::id(),
@@ -72,7 +72,7 @@ impl Ledger {
     pub(super) fn open(self: &Arc<Self>, labels: Labels, began: Moment) -> Activity {
         let now = clock::now();
         Activity {
-            ledger: Arc::clone(self),
+            registry: Arc::clone(self),
             id: lock(&self.accounts).open(labels, began, now),
         }
     }
@@ -95,9 +95,9 @@ impl Ledger {
 
 impl Drop for Activity {
     fn drop(&mut self) {
-        if process::id() == self.ledger.process {
+        if process::id() == self.registry.process {
             let now = clock::now();
-            lock(&self.ledger.accounts).close(self.id, now);
+            lock(&self.registry.accounts).close(self.id, now);
         }
     }
 }

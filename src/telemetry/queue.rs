@@ -8,7 +8,7 @@
 //! 2. A full queue drops and counts new events, except span ends. Those are bounded because no span
 //!    is opened once the queue is half full.
 
-use super::activity::Ledger;
+use super::activity::Registry;
 #[cfg(feature = "metrics")]
 use super::activity::{Activity, Labels};
 use super::event::{Event, Level};
@@ -56,7 +56,7 @@ struct Shared {
     drained: Notify,
     dropped: AtomicU64,
     /// Empty without the feature `metrics`.
-    ledger: Arc<Ledger>,
+    registry: Arc<Registry>,
     /// The masters' addresses, without credentials.
     addresses: Arc<[Arc<str>]>,
 }
@@ -82,7 +82,7 @@ impl Queue {
             wake: Condvar::new(),
             drained: Notify::new(),
             dropped: AtomicU64::new(0),
-            ledger: Ledger::new(),
+            registry: Registry::new(),
             addresses,
         }))
     }
@@ -109,7 +109,7 @@ impl Queue {
     /// Has the thread report a wait or a hold for as long as it lasts.
     #[cfg(feature = "metrics")]
     pub(super) fn open_activity(&self, labels: Labels, began: Moment) -> Activity {
-        let activity = self.0.ledger.open(labels, began);
+        let activity = self.0.registry.open(labels, began);
 
         // The thread may be asleep without a timeout.
         if std::mem::take(&mut self.0.lock().asleep) {
@@ -189,7 +189,7 @@ impl Shared {
                 return None;
             }
             state.asleep = true;
-            if !self.ledger.is_idle() {
+            if !self.registry.is_idle() {
                 let woken = self.wake.wait_timeout(state, ACTIVITY_INTERVAL);
                 (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
                 break;
@@ -232,7 +232,7 @@ fn emit_all(shared: &Shared) {
                 .unwrap_or_default();
         }
         #[cfg(feature = "metrics")]
-        shared.ledger.report(&mut emitter.meter.batch);
+        shared.registry.report(&mut emitter.meter.batch);
         let dropped = shared.dropped.load(Ordering::Relaxed);
         let end = || emitter.end(dropped);
         catch_unwind(AssertUnwindSafe(end)).unwrap_or_default();

@@ -5,7 +5,7 @@
 //! 1. It needs no thread, and until it is started an event costs one more atomic read.
 //! 2. A forked child never locks its parent's buffer, whose mutex may have been held at the fork.
 
-use super::activity::Ledger;
+use super::activity::Registry;
 use super::batch::Batch;
 use super::event::Event;
 use crate::sys::{lock, process};
@@ -21,7 +21,7 @@ pub struct Buffer {
     is_started: AtomicBool,
     process: u32,
     batch: Mutex<Batch>,
-    pub(super) ledger: Arc<Ledger>,
+    pub(super) registry: Arc<Registry>,
 }
 
 impl Default for Buffer {
@@ -30,7 +30,7 @@ impl Default for Buffer {
             is_started: AtomicBool::new(false),
             process: process::id(),
             batch: Mutex::default(),
-            ledger: Ledger::new(),
+            registry: Registry::new(),
         }
     }
 }
@@ -47,7 +47,7 @@ impl Buffer {
             return Vec::new();
         }
         let mut batch = std::mem::take(&mut *lock(&self.batch));
-        self.ledger.report(&mut batch);
+        self.registry.report(&mut batch);
         batch.into_series().collect()
     }
 
