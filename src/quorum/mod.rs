@@ -151,7 +151,7 @@ pub(crate) use catch_up::CatchUp;
 pub(crate) use eviction::Eviction;
 #[cfg(feature = "client")]
 pub(crate) use fence::jump::{
-    clock_floor, floor_after_eviction, has_clock_gone_back, is_ahead_of_clock, precise_clock_floor,
+    clock_floor, has_clock_gone_back, is_ahead_of_clock, precise_clock_floor,
 };
 #[cfg(feature = "client")]
 pub(crate) use input::{bounded_name, bounded_set, sort_keys};

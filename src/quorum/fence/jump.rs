@@ -1,12 +1,20 @@
 //! Lets fencing tokens jump to the clock when too few masters have kept their counters (R25).
 //!
 //! The *clock floor* is a master's time in microseconds, which stays below 2^53 until the year 2255.
-//! No name gets a million tokens a second, so no token overtakes the clocks. A master that lost
-//! one is restored at least the maximum TTL later. If the clocks agree within that, the floor is
-//! therefore above every token that was lost.
+//! No name gets a million tokens a second, so no token overtakes the fastest clock. A floor is therefore
+//! above every lost token if its clock lags that one by less than the *pause* between the loss and the floor:
 //!
-//! An eviction has no such pause, and can recur at any time. So each token that rests on the grant of
-//! a master that has evicted exceeds that master's clock at the grant.
+//! | after | the pause | a clock that lags further is noticed if |
+//! |---|---|---|
+//! | a quarantine | the maximum TTL | a surviving counter or floor is ahead of it by more than that |
+//! | a roll call | [`ROLL_CALL`](crate::quorum::ROLL_CALL) | a surviving floor is ahead of it |
+//! | an eviction, or a manual admission | none | after an eviction, a recorded floor is ahead of it |
+//!
+//! Tokens are then flagged. Otherwise nothing shows the difference, so the proof assumes it. One master
+//! agrees with itself, unless its clock is stepped (A3) or another host takes over.
+//!
+//! An eviction can recur at any time. So each token that rests on the grant of a master that has evicted
+//! exceeds that master's clock at the grant.
 
 use super::super::{MAX_CLOCK_LEAD, ServerTime};
 use super::Fence;
@@ -23,24 +31,14 @@ pub(crate) fn precise_clock_floor(micros: u64, client: ServerTime) -> Option<Fen
     clock_floor(ServerTime::from_millis(micros / 1_000), client).and(Fence::new(micros))
 }
 
-/// The floor for a grant of a master that has evicted, from its `clock` after that grant. `None` if a
-/// `recorded` floor is more than `lead` ahead, so that the token may repeat.
-pub(crate) fn floor_after_eviction(
-    clock: Fence,
-    recorded: Option<Fence>,
-    lead: Duration,
-) -> Option<Fence> {
-    let recorded = recorded.map_or(0, Fence::number);
-    (!is_ahead_of_clock(recorded, clock, lead)).then_some(clock)
+/// Whether a surviving `counter` is ahead of `floor` by more than the `pause` of a quarantine. The clock
+/// then bounds no token.
+pub(crate) fn is_ahead_of_clock(counter: u64, floor: Fence, pause: Duration) -> bool {
+    Duration::from_micros(counter.saturating_sub(floor.number())) > pause
 }
 
-/// Whether a surviving `counter` is more than `lead` ahead of `floor`. The clock then bounds no token.
-pub(crate) fn is_ahead_of_clock(counter: u64, floor: Fence, lead: Duration) -> bool {
-    Duration::from_micros(counter.saturating_sub(floor.number())) > lead
-}
-
-/// Whether the clock that gives `floor` is behind one that was recorded before the latest loss.
-/// Tokens above that `earlier` floor may have been lost, so no lead is allowed.
+/// Whether the clock that gives `floor` is behind one that was recorded before the latest loss or
+/// eviction. Tokens above that `earlier` floor may have been lost, so no lead is allowed.
 pub(crate) fn has_clock_gone_back(earlier: Option<Fence>, floor: Fence) -> bool {
     earlier > Some(floor)
 }
@@ -59,11 +57,10 @@ mod tests {
             None
         );
 
-        let lead = Duration::from_micros(10);
-        let floor = |recorded| floor_after_eviction(clock, Fence::new(recorded), lead);
+        let is_behind = |recorded| has_clock_gone_back(Fence::new(recorded), clock);
         assert_eq!(
-            [0, 5_000_133, 5_000_134].map(floor),
-            [Some(clock), Some(clock), None]
+            [0, 5_000_123, 5_000_124].map(is_behind),
+            [false, false, true]
         );
     }
 

@@ -1,6 +1,8 @@
 //! Fencing tokens on masters that evict keys.
 
-use super::{SHORT_MAX_TTL, client, command, next_token, settings, until};
+use super::{
+    SHORT_MAX_TTL, client, command, marker, next_token, ordinary, settings, undeclared, until,
+};
 use crate::fixture::GENEROUS;
 use quorumlock::{Membership, Redlock};
 use quorumlock_masters::{Fleet, Server};
@@ -111,6 +113,27 @@ async fn with_jumps_off_every_token_after_an_eviction_is_flagged() {
     for expected in 1..=2 {
         assert_eq!(use_lock(&connect().await.unwrap()).await, (expected, true));
     }
+}
+
+/// The floor may come from another master's clock. No pause lets this one catch up with it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_after_an_eviction_is_flagged_while_the_clock_is_behind_an_earlier_jump() {
+    let fleet = undeclared(1);
+    command(&fleet[0], "CONFIG SET maxmemory-policy allkeys-lru");
+    let (first, _) = use_lock(&ordinary(fleet.urls()).await).await;
+
+    let [_, run_id, since, _] = &marker(&fleet[0])[..] else {
+        panic!("no marker");
+    };
+    let ahead = first + 55_000_000;
+    let record = format!("{run_id} {since};floor {ahead}");
+    let set = ["SET", "quorumlock:repair", &record];
+    fleet[0].command(&set).unwrap();
+
+    let redlock = ordinary(fleet.urls()).await;
+    assert_eq!(use_lock(&redlock).await, (ahead + 1, false));
+    turn_over(&fleet[0]);
+    assert_eq!(use_lock(&redlock).await, (ahead + 1, true));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
