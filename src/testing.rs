@@ -13,7 +13,7 @@ use crate::master::commands::parse;
 use crate::master::commands::period::witness_record;
 use crate::master::restart::repair::{Repaired, admission_of};
 use crate::master::{CAUSE_KEY, Key, MasterAddress, Memory, REPAIR_KEY, WITNESS_KEY};
-use crate::quorum::{Fence, Loss, MARKER_KEY, Marker, ServerTime};
+use crate::quorum::{Fence, Loss, MARKER_KEY, Marker, Origin, ServerTime};
 use crate::sys::{clock, lock, runtime_time};
 use redis::{RedisResult, Value};
 use std::collections::BTreeSet;
@@ -346,7 +346,7 @@ async fn connect(settings: &Builder) -> Result<Redlock, Error> {
 fn vouch_for(master: &Memory, floor: Option<Fence>) {
     let stored = execute(master, &["GET", MARKER_KEY]);
     let marker = parse::bytes(&stored).and_then(|text| Marker::parse(text).ok());
-    let Some(marker) = marker.filter(|marker| marker.by_roll_call) else {
+    let Some(marker) = marker.filter(|marker| marker.origin() == Origin::RollCall) else {
         return;
     };
 

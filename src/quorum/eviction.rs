@@ -11,9 +11,7 @@
 //! | not reported | perhaps | uses the ledger if it may |
 //!
 //! In that roll call, holders enter their locks again, each within one
-//! [`HOLD_CHECK`](super::HOLD_CHECK). The master does not vote meanwhile.
-
-use super::{Moment, Verdict};
+//! [`HOLD_CHECK`](super::HOLD_CHECK). [`Admission`](super::Admission) keeps the master from voting meanwhile.
 
 /// Which keys a master evicts when it is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,27 +46,9 @@ impl Eviction {
     }
 }
 
-impl Verdict {
-    /// This verdict for a master whose ledger lists every holder only from `complete_at`.
-    pub(crate) fn after_ledger(self, complete_at: Moment, now: Moment) -> Self {
-        let votes_from = match self {
-            Self::Counts | Self::Unwatched => now,
-            Self::QuarantinedUntil(end) => end.max(now),
-            Self::Undecided { .. } | Self::Away | Self::BadMarker(_) => return self,
-        };
-        match votes_from < complete_at {
-            true => Self::Undecided {
-                until: Some(complete_at),
-            },
-            false => self,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn only_a_policy_or_the_absence_of_a_limit_rules_out_eviction() {
@@ -88,29 +68,6 @@ mod tests {
                 Eviction::of(policy, limit),
                 expected,
                 "{policy:?} {limit:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_new_ledger_delays_a_vote_and_never_hastens_one() {
-        let at = |seconds| Moment::ZERO.plus(Duration::from_secs(seconds));
-        let waiting = Verdict::Undecided { until: Some(at(5)) };
-        let quarantined = |end| Verdict::QuarantinedUntil(at(end));
-
-        for (verdict, now, expected) in [
-            (Verdict::Counts, 4, waiting),
-            (Verdict::Counts, 5, Verdict::Counts),
-            (Verdict::Unwatched, 4, waiting),
-            (quarantined(1), 4, waiting),
-            (quarantined(1), 5, quarantined(1)),
-            (quarantined(9), 4, quarantined(9)),
-            (Verdict::Away, 4, Verdict::Away),
-        ] {
-            assert_eq!(
-                verdict.after_ledger(at(5), at(now)),
-                expected,
-                "{verdict:?} {now}"
             );
         }
     }

@@ -120,9 +120,10 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 #[doc(hidden)]
 pub use self::{
     admission::{
-        Admission, AdmissionConfig, Asked, Full, HOLD_CHECK, InvalidMarker, Known, MARKER_KEY,
-        Marker, MarkerEditor, MarkerError, MarkerState, Observation, Order, ROLL_CALL, Reading,
-        RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Verdict, View, Write,
+        Admission, AdmissionConfig, Asked, Full, HOLD_CHECK, Identity, InvalidMarker, Known,
+        MARKER_KEY, Marker, MarkerEditor, MarkerError, MarkerState, MarkerStatus, Observation,
+        Order, Origin, ROLL_CALL, Reading, Remembered, RestartPolicy, Rules, RunId, ServerFacts,
+        ServerTime, Verdict, View, Write,
     },
     attempt::{Attempt, Transmit},
     cleanup::CleanupQueue,
@@ -144,7 +145,9 @@ pub use self::{
 };
 
 #[cfg(feature = "client")]
-pub(crate) use admission::{ErasureEvidence, GroupEvidence, Judgement, Process, TtlEvidence};
+pub(crate) use admission::{
+    ErasureEvidence, GroupEvidence, Judgement, Process, TtlEvidence, UPTIME_ERROR,
+};
 #[cfg(feature = "client")]
 pub(crate) use catch_up::CatchUp;
 #[cfg(feature = "client")]

@@ -11,7 +11,7 @@ use std::time::Duration;
 ///
 /// Arithmetic saturates: a moment beyond what 64 bits hold (some 584 years after the beginning)
 /// is the last moment, and a difference never goes below zero.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(u64);
 
 impl Moment {

@@ -4,8 +4,8 @@
 //! holder. Nothing is concluded that such a vote would contradict.
 
 use super::{
-    AdmissionConfig, MarkerEditor, MarkerState, Observation, Order, RestartPolicy, ServerTime,
-    Write, quorum_of,
+    AdmissionConfig, Known, MarkerEditor, Moment, Observation, Order, Remembered, RestartPolicy,
+    View, Write, quorum_of,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,50 +39,52 @@ impl Certainty {
         age: Duration,
         mut config: AdmissionConfig,
     ) -> Self {
-        let markers = || {
-            [&seen]
-                .into_iter()
-                .chain(others)
-                .filter_map(|observation| observation.marker)
-        };
-
         // A client that only reads need not know the maximum TTL. But a misconfigured one may have
         // marked the emptied masters, so its own value stands in for those of unread masters.
         let own_ttl = (others.len() + 1 < config.masters).then_some(config.max_ttl);
-        let max_ttl = markers().map(|marker| marker.max_ttl).chain(own_ttl).max();
+        let markers = [&seen].into_iter().chain(others).filter_map(|it| it.marker);
+        let max_ttl = markers.map(|marker| marker.max_ttl).chain(own_ttl).max();
         config.max_ttl = max_ttl.unwrap_or(config.max_ttl);
-        let period = config.quarantine().saturating_add(age);
-
-        // The editor changes only markers that have its maximum TTL.
-        config.max_ttl = markers()
-            .next()
-            .map_or(config.max_ttl, |marker| marker.max_ttl);
         config.policy = RestartPolicy::Usual;
         let editor: MarkerEditor = MarkerEditor::new(config, None);
 
-        // Work out the marker that an acquiring client would leave, without storing it.
-        let has_members = is_in_use || markers().any(|marker| marker.state == MarkerState::Member);
-        let write = match has_members {
+        // The copies have that maximum TTL, and the times of the answer.
+        let copy = |mut seen: Observation| {
+            seen.marker
+                .iter_mut()
+                .for_each(|it| it.max_ttl = config.max_ttl);
+            seen.server.time = seen.server.time.minus(age);
+            seen.server.uptime = seen.server.uptime.saturating_sub(age);
+            seen.ledger_age = seen.ledger_age.map(|it| it.saturating_sub(age));
+            seen
+        };
+        let view = |seen: Observation| {
+            let reading = editor.read(&seen, &mut Remembered::default(), Moment::ZERO);
+            View::of(&reading, &config)
+        };
+        let mut seen = editor.corroborate(copy(seen), others.iter().copied());
+
+        // Unlike admission, a read does not wait for the other masters.
+        let mut all = others.iter().map(|other| copy(*other)).chain([seen]);
+        let write = match is_in_use || all.any(|seen| view(seen).shows_a_member()) {
             true => Write::Quarantine,
             // A client has found that it may not take this master for a new one.
             false if seen.live_marker().is_some() => Write::Look,
             false => Write::Claim,
         };
-        let seen = editor.corroborate(seen, others.iter().copied());
-        let edited = editor.edit(0, Order::new(write, None, &config), &seen, &[]);
+        let order = Order::new(write, None, &config);
+        if let Some(marker) = editor.edit(0, order, &seen, &[], Moment::ZERO) {
+            (seen.marker, seen.lineage_changed) = (Some(marker), false);
+        }
 
         // A *fresh* marker only assumes that the master is new, so its uptime decides.
-        let marker = edited
-            .or(seen.marker)
-            .filter(|marker| marker.state != MarkerState::Fresh);
-        let is_past = |since: ServerTime| {
-            since <= ServerTime::LONG_AGO || since.plus(period) <= seen.server.time
-        };
-        match marker {
-            Some(marker) if marker.by_roll_call || is_past(marker.since) => Self::Certain,
-            Some(_) => Self::Unknown,
-            None if seen.server.uptime >= period => Self::Certain,
-            None => Self::IfNew,
+        let view = view(seen);
+        match view.known {
+            _ if view.ledger_complete_at > Moment::ZERO => Self::Unknown,
+            Known::Member(Moment::ZERO) | Known::Seen(Moment::ZERO) => Self::Certain,
+            Known::Fresh(_) if seen.server.uptime >= config.quarantine() => Self::Certain,
+            Known::Fresh(_) => Self::IfNew,
+            _ => Self::Unknown,
         }
     }
 }
@@ -188,7 +190,7 @@ mod tests {
     use super::Certainty::{Certain, IfNew, Unknown};
     use super::Conclusion::{Free, Held, NotALock, Shared, Split, Vacant};
     use super::*;
-    use crate::quorum::{Drift, Marker, ServerFacts};
+    use crate::quorum::{Drift, Marker, MarkerState, ServerFacts, ServerTime};
 
     /// A letter is a token, and digits are readers. `!` marks a quarantine, and `+` a young master.
     fn master(word: &str) -> (Content<char>, Certainty) {

@@ -87,7 +87,7 @@ const BUGS: &[(&str, &str, &str)] = &[
         "false",
     ),
     // Every flush starts a quarantine.
-    ("Lockout", "!is_same_process", "true"),
+    ("Lockout", "!is_known_process", "true"),
     // A request fails during a roll call.
     ("Lockout", "state.machine.awaits_roll_call(now)", "false"),
     // A group's grant counts without a confirmation.
@@ -148,7 +148,6 @@ fn file_of(expression: &str) -> Option<String> {
         "src/lock",
         "src/master/group",
         "src/quorum/admission",
-        "src/quorum/eviction.rs",
         "src/quorum/rival",
     ]);
     let mut places = files

@@ -106,7 +106,6 @@ without!(LossRevoked, LOST_IS_FINAL);
 without!(WatchdogInside, WATCHDOG_APART);
 without!(BlindRelease, RELEASE_COMPARES);
 without!(NoQuarantine, QUARANTINE);
-without!(RunIdOnly, CHECKS_REPLICATION_ID);
 without!(CountersLost, RESTORES_COUNTERS);
 without!(ClockIgnored, COUNTS_ELAPSED, TIMES_OUT);
 without!(UndoByHash, UNDO_IS_WHOLE);
@@ -114,6 +113,7 @@ without!(ExtensionShortens, EXTENSION_LENGTHENS);
 without!(NoHealing, HEALS);
 without!(FirstReading: fencing AllFenceRules, admission OneReading);
 without!(NoCommit: fencing AllFenceRules, admission OnePhase);
+without!(RunIdOnly: fencing AllFenceRules, admission NoLineage);
 without!(RaisesLate: fencing AnyGrant, admission Full);
 without!(RaisesEqual: fencing AnyCounter, admission Full);
 without!(RaisesOthers: fencing AnyLock, admission Full);
@@ -130,6 +130,13 @@ pub(crate) struct OnePhase;
 
 impl quorum::Rules for OnePhase {
     const COMMIT_PHASE: bool = false;
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NoLineage;
+
+impl quorum::Rules for NoLineage {
+    const LINEAGE: bool = false;
 }
 
 #[derive(Clone, Debug)]

@@ -43,8 +43,6 @@ pub(crate) trait Rules: 'static {
     const RELEASE_COMPARES: bool = true;
     /// Masters that may have lost data are quarantined.
     const QUARANTINE: bool = true;
-    /// A master whose replication ID has changed is quarantined, even if its run ID has not.
-    const CHECKS_REPLICATION_ID: bool = true;
     /// A lost fencing counter is restored from the other masters before it is used.
     const RESTORES_COUNTERS: bool = true;
     /// The rules for issuing fencing tokens.

@@ -271,7 +271,7 @@ impl Request {
             && self.claim().map(Arc::as_ptr) == other.claim().map(Arc::as_ptr)
     }
 
-    fn check(&self) -> Option<&Arc<AdmissionCheck>> {
+    pub(super) fn check(&self) -> Option<&Arc<AdmissionCheck>> {
         match &self.command {
             Command::Acquire { check, .. }
             | Command::Extend { check, .. }

@@ -1,6 +1,6 @@
 //! Decides whether a new socket keeps its master's ledger, and notices when that must change.
 //!
-//! `quorum/eviction.rs` has the rules, and `admission/ledger.rs` the roll call for a new ledger.
+//! `quorum/eviction.rs` has the rules, and `admission/ledger.rs` reads the age of a new ledger.
 //!
 //! Invariant: one socket makes one choice, so a change of the policy or the ACL replaces the socket.
 

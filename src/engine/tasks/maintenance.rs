@@ -12,8 +12,8 @@ use crate::master::commands::period::as_witness;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, ask};
 use crate::quorum::{
-    MAX_CLOCK_LEAD, Marker, MarkerEditor, MarkerState, Members, Moment, Order, RestartPolicy,
-    ServerTime, Write,
+    MAX_CLOCK_LEAD, Marker, MarkerEditor, MarkerState, Members, Moment, Order, Origin,
+    RestartPolicy, ServerTime, Write,
 };
 use crate::sys::clock;
 use futures_util::future::join_all;
@@ -40,9 +40,7 @@ impl Maintenance {
         masters.for_each(|master| state.restart(master));
         for (master, result) in results.into_iter().enumerate() {
             if self.engine.links()[master].is_up() {
-                let look = Order::new(Write::Look, None, &editor.config());
-                let result = result.map(|old| state.edit(master, look, &old).unwrap_or(old));
-                state.handle_result(master, result, clock::now());
+                state.handle_copy(master, result, clock::now());
             } else {
                 state.machine.handle_disconnected(master);
             }
@@ -65,15 +63,7 @@ impl Maintenance {
         let marker = |master| state.snapshot(master)?.observation().marker;
         let stored = Vec::from_iter(masters.clone().map(marker));
 
-        while let Some((master, order)) = masters
-            .clone()
-            .find_map(|master| Some((master, state.machine.poll(master, now)?)))
-        {
-            let old = state.snapshot(master);
-            if let Some(new) = old.and_then(|old| state.edit(master, order, old)) {
-                state.handle_result(master, Ok(new), now);
-            }
-        }
+        state.run_on_copies(now);
 
         let diagnose = async |master: usize| {
             self.diagnose_master(master, &state, stored[master], now)
@@ -97,7 +87,7 @@ impl Maintenance {
             };
         }
 
-        let voter = state.voter(master);
+        let voter = state.voter(master, now);
         let snapshot = state.snapshot(master);
         let admitted = state.machine.admitted(master, Moment::MAX);
         let is_unconfirmed = voter.fault.as_ref().map(Fault::kind) == Some(FaultKind::Unconfirmed);
@@ -126,7 +116,7 @@ impl Maintenance {
                 .then(records_links),
             needs_repair: match state.readmission(master) {
                 // Its first fenced lock starts the counters at the clock.
-                Some(_) if admitted.is_some_and(|marker| marker.by_roll_call) => false,
+                Some(_) if admitted.is_some_and(|it| it.origin() == Origin::RollCall) => false,
                 Some(admission) => !self.repairs.is_repaired(master, &admission).await,
                 None => false,
             },
@@ -145,13 +135,12 @@ impl Maintenance {
 
     /// The earliest start of a period that `master` is a witness for, if it has lost data.
     async fn periods_from(&self, master: usize, marker: Option<Marker>) -> Option<SystemTime> {
-        let has_lost = |marker: &Marker| marker.since > ServerTime::LONG_AGO;
         let core = &self.engine.core;
-        let marker = marker.filter(has_lost)?;
+        let marker = marker.filter(Marker::follows_a_loss)?;
         let reads = witness_keys(core, master).map(|key| ask(&[b"GET", &key]));
         let records = self.engine.query_many(master, reads.into()).await;
         let since = Some(as_witness(marker, &records.unwrap_or_default()))
-            .filter(has_lost)?
+            .filter(|witness| witness.since > ServerTime::LONG_AGO)?
             .since;
         let from = since
             .plus(core.settings.markers.config().quarantine())
@@ -224,7 +213,7 @@ impl Maintenance {
             if let Some(marker) = new.observation().marker
                 && is_unused
                 && old.observation().marker.is_none()
-                && marker.since <= ServerTime::LONG_AGO
+                && !marker.follows_a_loss()
                 && let Some(marker) = self.repairs.vouch_for_new(master, marker).await?
             {
                 return Ok(new.with_marker(marker));
@@ -232,7 +221,7 @@ impl Maintenance {
 
             match new.observation().marker {
                 Some(marker)
-                    if marker.since == ServerTime::LONG_AGO && self.engine.core.is_sole_group() =>
+                    if marker.origin() == Origin::Vouched && self.engine.core.is_sole_group() =>
                 {
                     let cause = before[0].fault.as_ref().and_then(Fault::quarantine_cause);
                     Ok(new.with_marker(self.repairs.vouch_for_group(old, marker, cause).await?))

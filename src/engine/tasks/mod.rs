@@ -81,8 +81,7 @@ impl Tasks {
                 master,
             };
             engine.spawn(async move |_| supervisor.run_connection().await);
-            tasks.spawn(async move |tasks| tasks.admission.run_watch(master).await);
-            tasks.spawn(async move |tasks| tasks.admission.run_hold_checks(master).await);
+            tasks.spawn(async move |tasks| tasks.admission.run_checks(master).await);
             tasks.spawn(async move |tasks| tasks.subscriptions.run_subscriber(master).await);
         }
         tasks

@@ -241,9 +241,7 @@ pub(super) async fn delete_period(
 
     let delete = |master| {
         let delete = record(master).map(|record| delete_record(key, record));
-        let marker = admission
-            .marker(master)
-            .filter(|marker| marker.since > ServerTime::LONG_AGO);
+        let marker = admission.marker(master).filter(Marker::follows_a_loss);
         let vouch = marker.map(|marker| {
             let witness = witness_record(marker, ServerTime::ZERO);
             ask(&[b"SET", &forgotten_of(key), &witness])

@@ -34,7 +34,7 @@ use crate::master::restart::repair::{
     Repaired, StorageMark, admission_of, earlier_floor, is_of_another,
 };
 use crate::master::{Fault, FaultKind, REPAIR_KEY, Reason, ask, swap, swapped, time_or_own};
-use crate::quorum::{Fence, Marker, Moment, RepairStep, RestartPolicy, ServerTime};
+use crate::quorum::{Fence, Marker, Moment, Origin, RepairStep, RestartPolicy};
 use crate::sys::clock;
 use futures_util::future::{join_all, select};
 use redis::{Cmd, Value};
@@ -198,7 +198,7 @@ impl Repairs {
         // The empty prefix includes all others, and in a Cluster those are separate deployments as a rule.
         let settings = &self.engine.core.settings;
         let has_cluster = settings.groups.iter().any(|group| group.is_cluster());
-        if settings.prefix.is_empty() || has_cluster || marker.since == ServerTime::ZERO {
+        if settings.prefix.is_empty() || has_cluster || marker.origin() == Origin::New {
             return false;
         }
 
@@ -490,7 +490,7 @@ impl Repairs {
         records: &[Value],
     ) -> Option<Recorded> {
         let recorded = self.handle_records(master, admission, records);
-        if recorded.own.is_some() || !self.admission.marker(master)?.by_roll_call {
+        if recorded.own.is_some() || self.admission.marker(master)?.origin() != Origin::RollCall {
             return Some(recorded);
         }
 

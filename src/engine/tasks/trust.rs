@@ -72,7 +72,7 @@ pub(super) async fn known(
     if is_read_only && engine.links()[master].ledger.evictable_key().is_some() {
         return None;
     }
-    let vote = || engine.links().check_voter(master, since);
+    let vote = || engine.links().check_voter(master, clock::now());
 
     // A failed check has the marker read again, which may begin a roll call. Its outcome then decides.
     for _ in 0..2 {
@@ -100,7 +100,11 @@ pub(super) async fn known(
 
         let checked = Command::Checked(Vec::new(), Some(check));
         match engine.request(master, checked).await {
-            Ok(_) => return Some(admission.trust_in_ledger(master, since)),
+            // A quarantine or a ledger's roll call may have ended only after the answer.
+            Ok(_) => {
+                let counted = admission.check_at(master, since);
+                return Some(counted.map_or_else(Trust::failed, |()| Trust::INTACT));
+            }
             Err(fault) if fault.kind() != FaultKind::NotAdmitted => {
                 return Some(Trust::failed(fault));
             }
@@ -124,10 +128,10 @@ async fn survey(admission: &AdmissionDriver, masters: Members, since: Moment) ->
                 Err(Trust::failed(Fault::new(FaultKind::BadMarker)))
             }
             Ok(snapshot) => {
-                let listed = admission.check_ledger(master, snapshot.erasures() > 0, since);
-                listed.await.map_err(Trust::failed)?;
-
                 let mut seen = snapshot.observation();
+                let ledger_age = admission.read_ledger_age(master, snapshot.erasures() > 0);
+                seen.ledger_age = ledger_age.await.map_err(Trust::failed)?;
+
                 // The server does not say when it was flushed, so assume that it was just now.
                 let is_unmarked = seen.marker.is_none_or(|it| it.state == MarkerState::Fresh);
                 if is_unmarked && snapshot.was_flushed() {

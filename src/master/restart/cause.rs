@@ -5,12 +5,9 @@
 //! changes when a master votes.
 
 use super::snapshot::Snapshot;
-use crate::quorum::{Marker, MarkerState, RunId, ServerTime};
+use crate::quorum::{Marker, MarkerState, RunId, ServerTime, UPTIME_ERROR};
 use std::fmt;
 use std::time::Duration;
-
-/// The uptime has whole seconds, so a time derived from it can be this much later than the start.
-pub(super) const UPTIME_ERROR: Duration = Duration::from_secs(2);
 
 /// What was observed on a master when its quarantine began; see
 /// [`Fault::quarantine_cause`](crate::Fault::quarantine_cause).
@@ -108,10 +105,10 @@ impl QuarantineCause {
         });
         let mut members = stored.iter().chain(&remembered);
         let is_named = |marker: &Marker| report.run_id.is_some() && marker.run_id != RunId::HIDDEN;
-        if members.any(|marker| is_named(marker) && !old.is_process_of(*marker)) {
+        if members.any(|marker| is_named(marker) && !old.identity().is_process_of(*marker)) {
             return Self::of_another_process(old);
         }
-        if old.script.shows_a_restart() {
+        if old.identity().shows_a_restart() {
             return Self::MissingScript;
         }
         // A user without `INFO` has written it, and this one cannot ask for the script.

@@ -20,8 +20,7 @@ pub(crate) struct AdmissionCheck {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MarkerCheck {
     pub(crate) key: Vec<u8>,
-    /// The marker's text without its last field, the maximum TTL, which may change.
-    pub(crate) text: String,
+    pub(crate) text: Vec<u8>,
     pub(crate) replication_id: Option<String>,
     /// A group's count of full synchronizations.
     pub(crate) syncs: Option<u64>,
@@ -97,8 +96,11 @@ impl MarkerCheck {
     /// Removes the replies to [`commands`](Self::commands) from the end of `replies`, and returns
     /// whether they show no change.
     pub(crate) fn verify(&self, replies: &mut Vec<Value>) -> bool {
+        let stored = replies.pop();
+        let stored = stored.as_ref().and_then(parse::bytes);
+        let same_marker = stored.is_some_and(|stored| is_same_marker(&self.text, stored));
+
         let mut pop = || Some(parse::text(&replies.pop()?)?.to_owned());
-        let same_marker = pop().is_some_and(|stored| stored.starts_with(&self.text));
         let same_ledger = (self.ledger.as_ref()).is_none_or(|(_, id)| pop().as_ref() == Some(id));
         let syncs = self.syncs.and_then(|_| number(&pop()?, "sync_full"));
         let id = self
@@ -107,6 +109,21 @@ impl MarkerCheck {
             .and_then(|_| field(&pop()?, "master_replid"));
         same_marker && same_ledger && id == self.replication_id && syncs == self.syncs
     }
+}
+
+/// Whether two stored markers differ at most in the maximum TTL, which an operator may change.
+///
+/// They are not parsed, since this follows each batch of grants.
+pub(crate) fn is_same_marker(known: &[u8], stored: &[u8]) -> bool {
+    /// The leading zero of a roll call's marker stays.
+    fn without_max_ttl(text: &[u8]) -> &[u8] {
+        let field = text.iter().rposition(|byte| *byte == b' ');
+        field.map_or(text, |space| match text.get(space + 1) {
+            Some(b'0') => &text[..space + 2],
+            _ => &text[..space],
+        })
+    }
+    known == stored || without_max_ttl(known) == without_max_ttl(stored)
 }
 
 impl LinkCheck {
@@ -141,7 +158,7 @@ mod tests {
     fn check(id: &str, recorded: Option<&[u64]>) -> AdmissionCheck {
         let marker = MarkerCheck {
             key: b"marker".into(),
-            text: "member a 0 ".to_owned(),
+            text: b"member a 0 60000".into(),
             replication_id: Some(id.to_owned()),
             syncs: Some(2),
             ledger: None,
@@ -161,6 +178,22 @@ mod tests {
             before: reading(),
             after: reading(),
             replication_id: Some(id.to_owned()),
+        }
+    }
+
+    #[test]
+    fn only_the_max_ttl_of_a_marker_may_change() {
+        for (known, stored, is_same) in [
+            ("member a 5 60000", "member a 5 120000", true),
+            ("member a 5 060000", "member a 5 0120000", true),
+            ("member a 5 060000", "member a 5 60000", false),
+            ("member a 5 60000", "member a 50 60000", false),
+            ("member a 5 60000", "", false),
+            ("", "fresh a 5 60000", false),
+            ("", "", true),
+        ] {
+            let found = is_same_marker(known.as_bytes(), stored.as_bytes());
+            assert_eq!(found, is_same, "{known:?} {stored:?}");
         }
     }
 

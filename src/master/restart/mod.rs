@@ -1,7 +1,7 @@
 //! The records and readings that show whether a master has lost data.
 
 pub(super) mod cause;
-pub(super) mod check;
+pub(crate) mod check;
 pub(super) mod evicted;
 pub(crate) mod marker;
 pub(crate) mod repair;

@@ -59,6 +59,7 @@ impl Snapshot {
 
     pub(crate) fn observation(&self) -> Observation {
         let mut seen = Observation::new(self.report.facts, Marker::parse(&self.stored[0]).ok());
+        seen.identity = self.identity();
         seen.never_deleted = self.report.never_deleted;
         seen.has_expiring_keys = self.report.has_expiring_keys;
         seen.replicated = self.report.replicated;
@@ -133,19 +134,15 @@ impl Snapshot {
     }
 
     /// A check that nothing has changed since this reading, and the recorded links.
-    pub(crate) fn expectations(&self) -> Option<(MarkerCheck, Option<Vec<u64>>)> {
-        let marker = self.observation().marker?;
-        let stage = marker.state.as_str();
-        let since = marker.since.as_millis();
-        let flag = if marker.by_roll_call { "0" } else { "" };
+    pub(crate) fn expectations(&self) -> (MarkerCheck, Option<Vec<u64>>) {
         let check = MarkerCheck {
             key: self.keys[0].clone(),
-            text: format!("{stage} {} {since} {flag}", marker.run_id),
+            text: self.stored[0].clone(),
             replication_id: self.report.replication_id.clone(),
             syncs: self.recorded_syncs(),
             ledger: None,
         };
-        Some((check, self.recorded_links()))
+        (check, self.recorded_links())
     }
 
     /// The maximum TTL in a valid marker.

@@ -3,7 +3,7 @@
 //! These functions are pure; `mod.rs` stores the readings and the in-flight requests. *seen*,
 //! *fresh* and *member* are the [states of a marker](super::MarkerState).
 
-use super::{Admission, InvalidMarker, Known, RestartPolicy, Rules, View, Write};
+use super::{Admission, InvalidMarker, Known, Origin, RestartPolicy, Rules, View, Write};
 use crate::quorum::Moment;
 
 impl<R: Rules> Admission<R> {
@@ -104,13 +104,22 @@ impl<R: Rules> Admission<R> {
 
     /// Whether only the end of a roll call is missing for a quorum. Requests then wait for it.
     pub fn awaits_roll_call(&self, now: Moment) -> bool {
-        let is_fresh = |master: &usize| matches!(self.view(*master).known, Known::Fresh(_));
+        let is_waiting = |master: &usize| {
+            matches!(self.view(*master).known, Known::Fresh(_)) || self.awaits_ledger(*master, now)
+        };
         let all = 0..self.masters.len();
-        let fresh = all.clone().filter(is_fresh).count();
+        let mut waiting = all.clone().filter(is_waiting);
         let voting = all.filter(|master| self.may_vote(*master, now)).count();
 
         let quorum = self.config.quorum();
-        self.config.policy != RestartPolicy::ReadOnly && voting < quorum && voting + fresh >= quorum
+        let is_decisive = voting < quorum && voting + waiting.clone().count() >= quorum;
+
+        // A master that is declared new has a *fresh* marker, but no roll call.
+        let takes_time = |master: usize| {
+            let origin = self.masters[master].marker.map(|marker| marker.origin());
+            origin != Some(Origin::New) || self.awaits_ledger(master, now)
+        };
+        self.config.policy != RestartPolicy::ReadOnly && is_decisive && waiting.any(takes_time)
     }
 
     /// Whether no roll call can begin, whatever the masters other than this one reply.

@@ -14,10 +14,12 @@
 //!   process had started.
 //! - Strict mode relies on the uptime only if no master has been admitted.
 
+use super::objection::Grounds;
 use super::{
-    AdmissionConfig, Full, Marker, MarkerState, Order, RestartPolicy, Rules, ServerFacts,
-    ServerTime, Write,
+    AdmissionConfig, Full, Identity, Marker, MarkerState, MarkerStatus, Order, Remembered,
+    RestartPolicy, Rules, ServerFacts, ServerTime, Write,
 };
+use crate::quorum::Moment;
 use std::marker::PhantomData;
 use std::time::Duration;
 
@@ -39,10 +41,10 @@ pub struct Observation {
     pub replicated: bool,
     /// `masters start` has said that the server was never used.
     pub is_declared_new: bool,
-    /// Whether it is the process on which this client last saw a member. With `None`, the IDs decide.
-    pub is_known_process: Option<bool>,
-    /// The server has lost its marker, and the key of a lock that this client still relies on.
-    pub has_lost_lock: bool,
+    /// What it shows of its process.
+    pub identity: Identity,
+    /// The age of its ledger, if it can evict that.
+    pub ledger_age: Option<Duration>,
     /// Set for the primary of a replicated group.
     pub(crate) group: Option<GroupEvidence>,
 }
@@ -68,17 +70,23 @@ impl Observation {
             has_expiring_keys: false,
             replicated: false,
             is_declared_new: false,
-            is_known_process: None,
-            has_lost_lock: false,
+            identity: Identity {
+                run_id: Some(server.run_id),
+                ..Identity::default()
+            },
+            ledger_age: None,
             group: None,
         }
+    }
+
+    /// The marker, if it was written for the running process.
+    pub fn live_marker(&self) -> Option<Marker> {
+        self.marker
+            .filter(|marker| marker.run_id == self.server.run_id)
     }
 }
 
 /// Translates between stored markers and the [`Admission`](super::Admission) machine.
-///
-/// The `remembered` arguments hold the latest [membership](Self::membership) that this client has
-/// seen of a master, on any connection.
 #[derive(Clone, Copy, Debug)]
 pub struct MarkerEditor<R: Rules = Full> {
     pub(super) config: AdmissionConfig,
@@ -138,42 +146,47 @@ impl<R: Rules> MarkerEditor<R> {
     }
 
     /// The marker to report to the machine.
-    pub fn interpret(&self, seen: &Observation, remembered: Option<Marker>) -> Option<Marker> {
-        let mut marker = seen.marker?;
-
+    pub(super) fn interpret(&self, seen: &Observation, grounds: Grounds) -> MarkerStatus {
         // The machine must see another maximum TTL as it is, to report the conflict.
-        if !self.accepts(marker.max_ttl) {
-            return Some(marker);
+        if let Some(marker) = seen.marker.filter(|marker| !self.accepts(marker.max_ttl)) {
+            return MarkerStatus::OtherTtl(marker);
         }
 
-        if self.rejects(&marker, seen, remembered) {
-            return None;
-        }
-        if R::LINEAGE && seen.lineage_changed {
-            // No process has this ID, so the machine treats the failover as a restart.
-            marker.run_id = "demoted".parse().ok()?;
+        // A missing marker is judged only after the other masters have answered, and a silent one can
+        // take until the roll call is over. So a holder reports a restart, which needs no other master.
+        let is_sole = self.config.masters == 1;
+        let Some(mut marker) = seen.marker.filter(|it| !self.rejects(*it, seen, grounds)) else {
+            return match grounds.has_lost_lock && grounds.membership.is_some() && !is_sole {
+                true => MarkerStatus::Inherited,
+                false => MarkerStatus::Missing,
+            };
+        };
+
+        // The machine knows only one of the accepted values.
+        marker.max_ttl = self.config.max_ttl;
+        if seen.live_marker().is_some() && !(R::LINEAGE && seen.lineage_changed) {
+            return MarkerStatus::Own(marker);
         }
 
         // External locks are granted during a roll call, and their clients may exit before its end.
         // So on the only master, an earlier process's roll call shows a restart as its admission would.
-        let is_sole_server = self.config.masters == 1 && seen.group.is_none();
-        let is_inherited = marker.run_id != seen.server.run_id;
-        if is_sole_server && is_inherited && marker.state == MarkerState::Fresh {
-            marker.state = MarkerState::Member;
+        match marker.state {
+            MarkerState::Member => MarkerStatus::Inherited,
+            MarkerState::Fresh if is_sole && seen.group.is_none() => MarkerStatus::Inherited,
+            MarkerState::Fresh | MarkerState::Seen => MarkerStatus::Missing,
         }
-
-        // The machine knows only one of the accepted values.
-        marker.max_ttl = self.config.max_ttl;
-        Some(marker)
     }
 
     /// The stored marker, if it validly admits the running process.
-    pub fn membership(&self, seen: &Observation, remembered: Option<Marker>) -> Option<Marker> {
-        let marker = self.interpret(seen, remembered)?;
-        let admits = marker.state == MarkerState::Member
-            && marker.run_id == seen.server.run_id
-            && self.accepts(marker.max_ttl);
-        seen.marker.filter(|_| admits)
+    pub fn membership(
+        &self,
+        seen: &Observation,
+        remembered: &Remembered,
+        now: Moment,
+    ) -> Option<Marker> {
+        let grounds = self.grounds(seen, remembered, now);
+        let own = self.interpret(seen, grounds).own()?;
+        seen.marker.filter(|_| own.state == MarkerState::Member)
     }
 
     /// Clears [`never_deleted`](Observation::never_deleted) in `seen` if one of the `others` may
@@ -197,19 +210,17 @@ impl<R: Rules> MarkerEditor<R> {
         master: usize,
         mut order: Order,
         seen: &Observation,
-        remembered: &[Option<Marker>],
+        remembered: &[Remembered],
+        now: Moment,
     ) -> Option<Marker> {
-        let last_membership = remembered
-            .get(master)
-            .copied()
-            .flatten()
-            .filter(|_| R::WITNESS);
+        let grounds = remembered.get(master);
+        let grounds = grounds.map_or_default(|known| self.grounds(seen, known, now));
 
         // Nothing shows whether the only master is a new group, or one that has lost its marker
         // with its data. Replicas copy an empty primary, and restarts erase all statistics (R31).
         let sole_group = seen.group.filter(|_| self.config.masters == 1);
-        let had_members = self.objects(seen, last_membership)
-            || sole_group.is_some_and(|group| !group.may_be_new);
+        let had_members =
+            self.objects(seen, grounds) || sole_group.is_some_and(|group| !group.may_be_new);
         if had_members && matches!(order.write, Write::Claim | Write::Seen | Write::DeclareNew) {
             order.write = Write::Quarantine;
         }
@@ -218,16 +229,16 @@ impl<R: Rules> MarkerEditor<R> {
         // while this client still used its predecessor, or while its group followed another primary.
         let mut server = seen.server;
         let was_unmarked = seen.marker.is_none() || order.write == Write::Commit;
-        if last_membership.is_some()
-            || seen.has_lost_lock
+        if grounds.membership.is_some()
+            || grounds.has_lost_lock
             || seen.group.is_some()
             || R::FLUSHED_IS_YOUNG && was_unmarked && !seen.never_deleted
         {
             server.uptime = Duration::ZERO;
         }
 
-        let current = self.interpret(seen, last_membership);
-        let mut marker = order.result_under::<R>(current, &server)?;
+        let current = self.interpret(seen, grounds);
+        let mut marker = order.apply::<R>(current, &server)?;
 
         // A master that is known to be new needs no roll call.
         if order.write == Write::Claim && marker.state == MarkerState::Fresh && seen.is_declared_new
@@ -240,7 +251,7 @@ impl<R: Rules> MarkerEditor<R> {
         if order.write == Write::AdmitByHand && sole_group.is_some() {
             marker.since = marker.since.min(ServerTime::LONG_AGO);
         }
-        if Some(marker) == current {
+        if Some(marker) == current.own() {
             return None;
         }
 
@@ -250,9 +261,11 @@ impl<R: Rules> MarkerEditor<R> {
         if R::QUARANTINE_FROM_START
             && order.write == Write::Quarantine
             && self.config.policy != RestartPolicy::Strict
-            && current.is_none_or(|current| current.run_id != server.run_id)
+            && current.own().is_none()
         {
-            let led_since = self.led_since(seen).filter(|_| last_membership.is_none());
+            let led_since = self
+                .led_since(seen)
+                .filter(|_| grounds.membership.is_none());
             let since = led_since.unwrap_or(server.intact_since::<R>());
             marker.since = since.max(ServerTime::LONG_AGO);
         }
@@ -268,7 +281,7 @@ impl<R: Rules> MarkerEditor<R> {
 
     /// Since when a group's primary has had its majority, according to its links. Without a marker
     /// they prove nothing, because a flush leaves them old.
-    fn led_since(&self, seen: &Observation) -> Option<ServerTime> {
+    pub(super) fn led_since(&self, seen: &Observation) -> Option<ServerTime> {
         let previous = seen
             .marker
             .filter(|marker| marker.state == MarkerState::Member)?;
@@ -292,9 +305,9 @@ impl<R: Rules> MarkerEditor<R> {
     }
 
     /// The maximum TTL for a new marker: the next one once any master was seen to have it.
-    fn prevailing_ttl(&self, remembered: &[Option<Marker>]) -> Duration {
+    fn prevailing_ttl(&self, remembered: &[Remembered]) -> Duration {
         let [current, next] = self.accepted;
-        let mut markers = remembered.iter().flatten();
+        let mut markers = remembered.iter().filter_map(|known| known.membership);
         match markers.any(|marker| marker.max_ttl == next) {
             true => next,
             false => current,

@@ -143,6 +143,19 @@ impl MarkerState {
     }
 }
 
+/// What a marker says about its master's past. The stored text encodes that in its time and one flag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// It was declared new, and has never lost data. The time is [`ServerTime::ZERO`].
+    New,
+    /// An operator vouches for its locks and periods. The time is [`ServerTime::LONG_AGO`].
+    Vouched,
+    /// Nobody has objected to a roll call. The time is one quarantine before the possible loss.
+    RollCall,
+    /// It may have lost data until the marker's time.
+    Loss,
+}
+
 /// The value of [`MARKER_KEY`]: the text `state run_id since max_ttl`, with times in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Marker {
@@ -160,6 +173,21 @@ pub struct Marker {
 }
 
 impl Marker {
+    /// Decodes the time and the flag.
+    pub fn origin(&self) -> Origin {
+        match self.since {
+            _ if self.by_roll_call => Origin::RollCall,
+            ServerTime::ZERO => Origin::New,
+            ServerTime::LONG_AGO => Origin::Vouched,
+            _ => Origin::Loss,
+        }
+    }
+
+    /// Whether the master may lack locks or periods from before some time.
+    pub fn follows_a_loss(&self) -> bool {
+        matches!(self.origin(), Origin::RollCall | Origin::Loss)
+    }
+
     /// Whether a running client may still replace it with a quarantine.
     pub fn is_open_to_objection(&self) -> bool {
         self.state != MarkerState::Member || self.by_roll_call

@@ -20,7 +20,7 @@
 //! values writes the old one, provided that it reads the other masters after connecting to the one
 //! that it writes to.
 
-use super::{Admission, Known, Marker, MarkerEditor, MarkerState, Observation, Rules};
+use super::{Admission, Known, Marker, MarkerEditor, MarkerState, Observation, Remembered, Rules};
 use std::time::Duration;
 
 /// What one master says about the maximum TTL.
@@ -45,14 +45,6 @@ impl<R: Rules> Admission<R> {
     }
 }
 
-impl Observation {
-    /// The marker, if it was written for the running process.
-    pub(crate) fn live_marker(&self) -> Option<Marker> {
-        self.marker
-            .filter(|marker| marker.run_id == self.server.run_id)
-    }
-}
-
 impl<R: Rules> MarkerEditor<R> {
     pub(crate) fn current_max_ttl(&self) -> Duration {
         self.accepted[0]
@@ -68,7 +60,7 @@ impl<R: Rules> MarkerEditor<R> {
     pub(crate) fn agreed_max_ttl(
         &self,
         answered: &[TtlEvidence],
-        remembered: &[Option<Marker>],
+        remembered: &[Remembered],
     ) -> Option<Duration> {
         let [current, next] = self.accepted;
         let is_live = |ttl| {
@@ -83,7 +75,7 @@ impl<R: Rules> MarkerEditor<R> {
         let mut earlier = answered
             .iter()
             .map(|evidence| evidence.seen.marker)
-            .chain(remembered.iter().copied())
+            .chain(remembered.iter().map(|known| known.membership))
             .flatten();
         if is_live(next) || !is_live(current) && earlier.any(|marker| marker.max_ttl == next) {
             return Some(next);

@@ -30,7 +30,11 @@
 //! 4. Missing, and a quorum answered: mark it *seen* since its process started.
 //!
 //! A missing marker stays missing if at least half of the other markers have another T. `max_ttl.rs`
-//! says when a client replaces another T with its own.
+//! says when a client replaces another T with its own, and `identity.rs` what stands for a hidden
+//! `run_id`.
+//!
+//! A master that can evict its ledger has a roll call for each new one too, in which holders enter
+//! their locks again. That one cannot end in a quarantine, and says nothing about counters or periods.
 //!
 //! # Calling order
 //! 1. [`Admission::new`].
@@ -40,7 +44,8 @@
 //!    connection, so that the master is read again.
 //! 3. After each of these, and at [`next_due`](Admission::next_due), for every master:
 //!    [`poll`](Admission::poll) until it returns `None`. [`MarkerEditor`] applies each [`Order`];
-//!    its answer goes to [`handle_answer`](Admission::handle_answer), or to
+//!    it [reads](MarkerEditor::read) the answer for [`handle_answer`](Admission::handle_answer).
+//!    A failure goes to
 //!    [`handle_invalid_marker`](Admission::handle_invalid_marker) or
 //!    [`handle_unreadable`](Admission::handle_unreadable).
 //! 4. [`votes`](Admission::votes) at the moment when an attempt sends its SETs: only grants of
@@ -58,6 +63,7 @@
 
 mod decide;
 mod editor;
+mod identity;
 mod marker;
 #[cfg(feature = "client")]
 mod max_ttl;
@@ -73,11 +79,15 @@ mod write;
 #[cfg(feature = "client")]
 pub(crate) use editor::GroupEvidence;
 pub use editor::{MarkerEditor, Observation};
-pub use marker::{MARKER_KEY, Marker, MarkerError, MarkerState, RunId, ServerTime};
+pub use identity::Identity;
+#[cfg(feature = "client")]
+pub(crate) use identity::UPTIME_ERROR;
+pub use marker::{MARKER_KEY, Marker, MarkerError, MarkerState, Origin, RunId, ServerTime};
 #[cfg(feature = "client")]
 pub(crate) use max_ttl::TtlEvidence;
+pub use objection::Remembered;
 pub use rules::{AdmissionConfig, Full, HOLD_CHECK, ROLL_CALL, RestartPolicy, Rules};
-pub use view::{Asked, InvalidMarker, Known, Reading, View};
+pub use view::{Asked, InvalidMarker, Known, MarkerStatus, Reading, View};
 #[cfg(feature = "client")]
 pub(crate) use waiver::{ErasureEvidence, Judgement, Process};
 pub use write::{Order, ServerFacts, Write};
@@ -98,7 +108,7 @@ pub enum Verdict {
     /// Its admission is not decided yet.
     Undecided {
         /// When its roll call ends, or it will have been up for a whole quarantine period, if only
-        /// that is missing.
+        /// that is missing. The moment may have passed, while it waits for the other masters.
         until: Option<Moment>,
     },
     /// It is not connected, or its marker cannot be read.
@@ -108,6 +118,21 @@ pub enum Verdict {
 }
 
 impl Verdict {
+    /// This verdict for a master whose ledger lists every holder only from `complete_at`.
+    fn after_ledger(self, complete_at: Moment, now: Moment) -> Self {
+        let votes_from = match self {
+            Self::Counts | Self::Unwatched => now,
+            Self::QuarantinedUntil(end) => end,
+            Self::Undecided { .. } | Self::Away | Self::BadMarker(_) => return self,
+        };
+        match votes_from < complete_at {
+            true => Self::Undecided {
+                until: Some(complete_at),
+            },
+            false => self,
+        }
+    }
+
     /// The future moment at which `quorum` of these masters may vote, if waiting is enough.
     pub fn votes_from(
         masters: impl IntoIterator<Item = Self>,
@@ -194,7 +219,9 @@ impl<R: Rules> Admission<R> {
     pub fn handle_invalid_marker(&mut self, master: usize, why: InvalidMarker) {
         let current = !self.is_overtaken(master);
         self.replace(master, Known::BadMarker(why));
-        self.set_current(master, current);
+        if let Some(entry) = self.masters.get_mut(master) {
+            entry.view.current = current;
+        }
     }
 
     /// Records the master's reply.
@@ -218,12 +245,14 @@ impl<R: Rules> Admission<R> {
         }
 
         let current = !self.is_overtaken(master);
-        self.replace(master, Known::of(reading, &self.config));
-        self.set_current(master, current);
-        if let Some(entry) = self.masters.get_mut(master) {
-            entry.run_id = Some(reading.server.run_id);
-            entry.marker = reading.marker;
-        }
+        self.masters[master] = Master {
+            view: View {
+                current,
+                ..View::of(reading, &self.config)
+            },
+            run_id: Some(reading.server.run_id),
+            marker: reading.marker.own(),
+        };
     }
 
     /// Returns the next request for this master, unless one is in flight.
@@ -270,6 +299,19 @@ impl<R: Rules> Admission<R> {
 
     /// Whether this master may vote, and if not, why.
     pub fn verdict(&self, master: usize, now: Moment) -> Verdict {
+        let by_marker = self.verdict_by_marker(master, now);
+        match R::LEDGER_ROLL_CALL {
+            true => by_marker.after_ledger(self.view(master).ledger_complete_at, now),
+            false => by_marker,
+        }
+    }
+
+    /// Whether this master waits only for the roll call of a new ledger.
+    pub fn awaits_ledger(&self, master: usize, now: Moment) -> bool {
+        self.verdict(master, now) != self.verdict_by_marker(master, now)
+    }
+
+    fn verdict_by_marker(&self, master: usize, now: Moment) -> Verdict {
         if self.is_off() {
             return Verdict::Unwatched;
         }
@@ -284,21 +326,18 @@ impl<R: Rules> Admission<R> {
             Known::BadMarker(why) => Verdict::BadMarker(why),
             Known::Member(from) if now >= from => Verdict::Counts,
             Known::Member(from) => Verdict::QuarantinedUntil(from),
-            Known::Seen(due) | Known::Fresh(due) if now < due => {
-                Verdict::Undecided { until: Some(due) }
-            }
-            Known::Unread
-            | Known::Missing
-            | Known::Seen(_)
-            | Known::Fresh(_)
-            | Known::Inherited => Verdict::Undecided { until: None },
+            Known::Seen(due) | Known::Fresh(due) => Verdict::Undecided {
+                until: Some(due).filter(|due| *due > Moment::ZERO),
+            },
+            Known::Unread | Known::Missing | Known::Inherited => Verdict::Undecided { until: None },
         }
     }
 
     /// The next moment at which time alone changes a verdict.
     pub fn next_due(&self, now: Moment) -> Option<Moment> {
-        let dues = self.masters.iter().filter_map(|master| master.view.due());
-        dues.filter(|due| *due > now).min()
+        let views = self.masters.iter().map(|master| master.view);
+        let dues = views.flat_map(|view| [view.due(), Some(view.ledger_complete_at)]);
+        dues.flatten().filter(|due| *due > now).min()
     }
 
     /// The marker by which this master was admitted, to compare with what it stores later.
@@ -325,6 +364,7 @@ impl<R: Rules> Admission<R> {
     pub fn rebased(&self, later: Duration) -> Self {
         let mut moved = self.clone();
         for master in &mut moved.masters {
+            master.view.ledger_complete_at = master.view.ledger_complete_at.minus(later);
             match &mut master.view.known {
                 Known::Seen(due) | Known::Fresh(due) | Known::Member(due) => {
                     *due = due.minus(later)
@@ -376,12 +416,6 @@ impl<R: Rules> Admission<R> {
                 run_id,
                 marker: None,
             };
-        }
-    }
-
-    fn set_current(&mut self, master: usize, current: bool) {
-        if let Some(entry) = self.masters.get_mut(master) {
-            entry.view.current = current;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Decides whether a running client turns a roll call into a quarantine.
+//! What a running client remembers of a master, and whether it turns a roll call into a quarantine.
 //!
 //! Masters without markers are new, or were emptied. Only a running client can know which, and only
 //! a lock that is still held needs a quarantine. So they vote after a [roll call](super::ROLL_CALL),
@@ -18,52 +18,168 @@
 //! Invariants:
 //! 1. A late objection counts too: it replaces the marker of a finished roll call.
 //! 2. No objection replaces a quarantine, or a manual admission that ended one.
+//! 3. A client that can protect no lock any more judges the master as a new client would.
 
 use super::{
-    Marker, MarkerEditor, MarkerState, Observation, RestartPolicy, Rules, RunId, ServerTime,
+    Marker, MarkerEditor, MarkerState, Observation, Origin, Reading, RestartPolicy, Rules, RunId,
+    ServerTime,
 };
+use crate::quorum::Moment;
+use std::time::Duration;
+
+/// What a client knows of one master, across connections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Remembered {
+    /// The latest marker that validly admitted its process.
+    pub membership: Option<Marker>,
+    /// When that process is last known to have served this client.
+    pub contact: Moment,
+    /// How many readings have lacked that membership since the keys of held locks were examined.
+    pub unexamined_losses: u64,
+    /// Until when a lock is valid that the master has lost with its marker.
+    pub lost_until: Option<Moment>,
+}
+
+impl Remembered {
+    /// The process of the membership has answered a request from `sent_at`.
+    pub fn handle_contact(&mut self, sent_at: Moment) {
+        self.contact = self.contact.max(sent_at);
+    }
+
+    /// Whether a holder must look for its keys, after it has compared the marker with its latest reading.
+    ///
+    /// A grant or a reconnect may have revealed the loss first, and taken another reading.
+    pub fn must_examine(&self, has_marker_changed: bool) -> bool {
+        has_marker_changed || self.unexamined_losses > 0
+    }
+
+    /// Takes the result of an examination that began after this many `losses`: until when a lost lock
+    /// is valid, if there is one.
+    pub fn handle_examined(&mut self, losses: u64, lost_until: Option<Moment>) {
+        self.unexamined_losses = self.unexamined_losses.saturating_sub(losses);
+        self.lost_until = self.lost_until.max(lost_until);
+    }
+
+    /// Whether the client still relies on a lock that the master has lost.
+    pub fn has_lost_lock(&self, now: Moment) -> bool {
+        self.lost_until > Some(now)
+    }
+}
+
+/// A client's reasons to doubt a master, as they stand at one reading.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Grounds {
+    /// The remembered membership, unless that has expired.
+    pub(super) membership: Option<Marker>,
+    pub(super) has_lost_lock: bool,
+}
 
 impl<R: Rules> MarkerEditor<R> {
+    /// Interprets what was `seen` for the machine, and remembers it.
+    pub fn read(&self, seen: &Observation, remembered: &mut Remembered, now: Moment) -> Reading {
+        let grounds = self.grounds(seen, remembered, now);
+        let membership = self.membership(seen, remembered, now);
+
+        let admission = |marker: Marker| (marker.run_id, marker.since);
+        let before = remembered.membership.map(admission);
+        if before.is_some() && before != membership.map(admission) {
+            remembered.unexamined_losses += 1;
+        }
+
+        // Later readings may lack the statistics by which the old membership has expired.
+        remembered.membership = membership.or(grounds.membership);
+        if membership.is_some() {
+            remembered.handle_contact(now);
+            remembered.lost_until = None;
+        }
+
+        Reading {
+            server: seen.server,
+            marker: self.interpret(seen, grounds),
+            ledger_age: seen.ledger_age,
+            at: now,
+        }
+    }
+
+    pub(super) fn grounds(&self, seen: &Observation, known: &Remembered, now: Moment) -> Grounds {
+        let has_lost_lock = known.has_lost_lock(now);
+        let is_relevant = |before: &Marker| {
+            has_lost_lock || !self.has_expired(*before, now.since(known.contact), seen)
+        };
+        Grounds {
+            membership: (known.membership.filter(|_| R::REMEMBERS_MEMBERS)).filter(is_relevant),
+            has_lost_lock,
+        }
+    }
+
+    /// Whether every lock has expired that was lost with the membership `before`, whose process has
+    /// been `silent_for` so long.
+    fn has_expired(&self, before: Marker, silent_for: Duration, seen: &Observation) -> bool {
+        let quarantine = self.config.quarantine();
+
+        // Another process may have gone on granting locks while this one was running.
+        let is_same_process = seen.identity.is_process_of(before);
+        let may_have_served = !is_same_process && R::AWAITS_PREDECESSOR && silent_for < quarantine;
+
+        let lost_at = self.lost_at(seen, is_same_process);
+        let is_past = lost_at.is_some_and(|lost_at| lost_at.plus(quarantine) <= seen.server.time);
+        R::OBJECTION_EXPIRES && is_past && !may_have_served
+    }
+
+    /// The latest time at which the server can have lost data, if anything shows that.
+    fn lost_at(&self, seen: &Observation, is_same_process: bool) -> Option<ServerTime> {
+        let live = seen.live_marker().filter(|_| !seen.lineage_changed);
+        let by_marker = match live.map(|marker| (marker.origin(), marker.since)) {
+            // It denies the loss. An objection then also keeps fencing tokens from going back.
+            Some((Origin::New | Origin::Vouched, _)) => return None,
+            Some((Origin::RollCall, since)) => Some(since.plus(self.config.quarantine())),
+            Some((Origin::Loss, since)) => Some(since),
+            None => None,
+        };
+
+        // A new process has lost nothing since it took over, unless it has been flushed.
+        let is_inherited = live.is_none() && seen.marker.is_some();
+        let by_process = match seen.group {
+            _ if is_same_process => None,
+            Some(_) => self.led_since(seen).filter(|_| is_inherited),
+            None => (is_inherited || seen.never_deleted).then(|| seen.server.intact_since::<R>()),
+        };
+        by_marker.into_iter().chain(by_process).min()
+    }
+
     /// Whether this client wants a quarantine for a server that has lost its marker.
-    pub(super) fn objects(&self, seen: &Observation, remembered: Option<Marker>) -> bool {
-        seen.has_lost_lock || remembered.is_some_and(|before| self.insists_on(&before, seen))
+    pub(super) fn objects(&self, seen: &Observation, grounds: Grounds) -> bool {
+        let insists = |before| self.insists_on(before, seen);
+        grounds.has_lost_lock || grounds.membership.is_some_and(insists)
     }
 
     /// Whether the stored `marker` overlooks a loss that this client objects to.
-    pub(super) fn rejects(
-        &self,
-        marker: &Marker,
-        seen: &Observation,
-        remembered: Option<Marker>,
-    ) -> bool {
-        let overlooks =
-            |before: Marker| self.insists_on(&before, seen) && !may_follow(marker, &before, seen);
-        seen.has_lost_lock && marker.is_open_to_objection() || remembered.is_some_and(overlooks)
+    pub(super) fn rejects(&self, marker: Marker, seen: &Observation, grounds: Grounds) -> bool {
+        let overlooks = |before| self.insists_on(before, seen) && !may_follow(marker, before, seen);
+        grounds.has_lost_lock && marker.is_open_to_objection()
+            || grounds.membership.is_some_and(overlooks)
     }
 
     /// Whether the end of the membership `before` calls for a quarantine, even if this client holds
     /// no lock.
-    fn insists_on(&self, before: &Marker, seen: &Observation) -> bool {
-        let is_same_process = seen
-            .is_known_process
-            .unwrap_or(before.run_id == seen.server.run_id);
+    fn insists_on(&self, before: Marker, seen: &Observation) -> bool {
+        let is_known_process = seen.identity.is_process_of(before);
         let may_fail_over = seen.replicated || seen.group.is_some();
-        let is_quarantined = before.since > ServerTime::LONG_AGO
-            && !before.by_roll_call
+        let is_quarantined = before.origin() == Origin::Loss
             && seen.server.time < before.since.plus(self.config.quarantine());
         let is_cautious = self.is_watchful || self.config.policy == RestartPolicy::Strict;
 
-        R::WITNESS && (!is_same_process || may_fail_over || is_quarantined || is_cautious)
+        !is_known_process || may_fail_over || is_quarantined || is_cautious
     }
 }
 
-/// Whether `marker` is the same admission as `before`, or one that has dealt with a loss. The time
-/// zero has not: a client without the roll call writes it on any server that looks new.
-fn may_follow(marker: &Marker, before: &Marker, seen: &Observation) -> bool {
+/// Whether `marker` is the same admission as `before`, or one that has dealt with a loss. That of a new
+/// master has not.
+fn may_follow(marker: Marker, before: Marker, seen: &Observation) -> bool {
     // A client with `INFO` fills in a hidden `run_id`.
-    let is_completed = before.run_id == RunId::HIDDEN && seen.is_known_process == Some(true);
+    let is_completed = before.run_id == RunId::HIDDEN && seen.identity.is_process_of(before);
     let is_unchanged =
         marker.since == before.since && (marker.run_id == before.run_id || is_completed);
-    let covers_a_loss = marker.since != ServerTime::ZERO && !marker.by_roll_call;
+    let covers_a_loss = matches!(marker.origin(), Origin::Vouched | Origin::Loss);
     marker.state == MarkerState::Member && (is_unchanged || covers_a_loss)
 }

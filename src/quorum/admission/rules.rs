@@ -36,7 +36,17 @@ pub trait Rules: Copy + Debug {
     /// A marker from before a server's latest promotion does not admit it.
     const LINEAGE: bool = true;
     /// A client that has seen a master as a member objects to a roll call after a restart.
-    const WITNESS: bool = true;
+    const REMEMBERS_MEMBERS: bool = true;
+    /// That objection ends once the loss is a whole quarantine ago.
+    const OBJECTION_EXPIRES: bool = true;
+    /// But not before the previous process has been silent for as long.
+    const AWAITS_PREDECESSOR: bool = true;
+    /// Without `INFO`, a marker is void if the script that is recorded with it is gone.
+    const RECORDED_SCRIPT: bool = true;
+    /// It is also void if the script is gone by which this client knew the master.
+    const KNOWN_SCRIPT: bool = true;
+    /// A master that can evict its ledger votes only once that is a whole roll call old.
+    const LEDGER_ROLL_CALL: bool = true;
     /// A marker is created only if a quorum has replied, and most other markers have its maximum TTL.
     const AGREED_TTL: bool = true;
     /// While the maximum TTL is being changed, the quarantine lasts for the longer of the two.

@@ -5,8 +5,11 @@
 
 mod answers;
 mod editor;
+mod identity;
+mod ledger;
 #[cfg(feature = "client")]
 mod max_ttl;
+mod objection;
 mod roll_call;
 
 use super::super::Drift;
@@ -66,6 +69,40 @@ fn with_another_max_ttl() -> Option<Marker> {
     })
 }
 
+/// What a client remembers if it has just seen this `membership`.
+fn knowing(membership: Option<Marker>) -> Remembered {
+    Remembered {
+        membership,
+        contact: NOW,
+        ..Remembered::default()
+    }
+}
+
+/// The marker that the machine is told of, if it is about the running process.
+fn accepted(editor: MarkerEditor, seen: &Observation, mut known: Remembered) -> Option<Marker> {
+    editor.read(seen, &mut known, NOW).marker.own()
+}
+
+/// A reading that goes by the marker alone.
+fn reading(server: ServerFacts, marker: Option<Marker>, max_ttl: Duration, at: Moment) -> Reading {
+    let config = AdmissionConfig {
+        max_ttl,
+        ..config(3, RestartPolicy::Usual)
+    };
+    let editor: MarkerEditor = MarkerEditor::new(config, None);
+    editor.read(
+        &Observation::new(server, marker),
+        &mut Remembered::default(),
+        at,
+    )
+}
+
+/// The marker that `order` leaves, without any other evidence.
+fn result(order: &Order, stored: Option<Marker>, server: &ServerFacts) -> Option<Marker> {
+    let current = reading(*server, stored, order.max_ttl, NOW).marker;
+    order.apply::<Full>(current, server).or(stored)
+}
+
 /// A client, and the masters that it can reach.
 struct Fixture {
     admission: Admission,
@@ -84,12 +121,8 @@ impl Fixture {
 
     fn answer(&mut self, master: usize, order: &Order, now: Moment) {
         let (server, marker) = &mut self.servers[master];
-        *marker = order.result(*marker, server);
-        let reading = Reading {
-            server: *server,
-            marker: *marker,
-            at: now,
-        };
+        *marker = result(order, *marker, server);
+        let reading = reading(*server, *marker, order.max_ttl, now);
         self.admission.handle_answer(master, &reading);
     }
 
@@ -247,7 +280,7 @@ fn an_old_empty_server_is_quarantined_if_any_other_master_may_have_a_lock() {
             ..empty
         });
         let seen = editor.corroborate(empty, others);
-        let marker = editor.edit(0, order, &seen, &[]).unwrap();
+        let marker = editor.edit(0, order, &seen, &[], NOW).unwrap();
 
         let is_quarantined = marker.since.plus(QUARANTINE) > empty.server.time;
         assert_eq!(is_quarantined, locks.contains(&true), "{locks:?}");
@@ -260,7 +293,8 @@ fn strict_waits_until_the_processes_are_old() {
     assert_eq!(fixture.settle(NOW), [0, 1, 2].map(|m| (m, Write::Seen)));
     assert_eq!(fixture.votes(NOW), [] as [usize; 0]);
     let due = fixture.admission.next_due(NOW).unwrap();
-    for (now, until) in [(NOW, Some(due)), (due, None)] {
+    for now in [NOW, due] {
+        let until = Some(due);
         assert_eq!(
             fixture.admission.verdict(0, now),
             Verdict::Undecided { until }
@@ -485,7 +519,7 @@ fn a_marker_timestamp_in_the_future_is_clamped_to_now() {
     let ahead = member("now", server.time.plus(Duration::from_secs(3_600)));
     let look = Order::new(Write::Look, None, &config(3, RestartPolicy::Usual));
     assert_eq!(
-        look.result(Some(ahead), &server),
+        result(&look, Some(ahead), &server),
         Some(member("now", server.time))
     );
 }
@@ -496,7 +530,7 @@ fn a_manual_admission_does_not_vouch_for_fencing_counters() {
     let server = facts("now");
     let check = |current: Option<Marker>, since| {
         let order = Order::new(Write::AdmitByHand, None, &config(3, RestartPolicy::Strict));
-        let admitted = order.result(current, &server);
+        let admitted = result(&order, current, &server);
         assert_eq!(admitted, Some(member("now", since)), "{current:?}");
         let fixture = &mut Fixture::new(1, RestartPolicy::Usual, vec![admitted]);
         assert_eq!(fixture.settle(NOW), []);

@@ -1,8 +1,7 @@
 //! A client's view of one master's admission: plain data that the model checker can compare.
 
 use super::{
-    AdmissionConfig, Marker, MarkerError, MarkerState, RestartPolicy, ServerFacts, ServerTime,
-    Write,
+    AdmissionConfig, Marker, MarkerError, MarkerState, Origin, RestartPolicy, ServerFacts, Write,
 };
 use crate::quorum::Moment;
 use std::time::Duration;
@@ -15,9 +14,33 @@ pub struct Reading {
     /// The server's identity, clock and uptime.
     pub server: ServerFacts,
     /// The marker after the operation.
-    pub marker: Option<Marker>,
+    pub marker: MarkerStatus,
+    /// The age of its ledger, if it can evict that.
+    pub ledger_age: Option<Duration>,
     /// When the reply arrived on the client's clock, which is after the server read its own.
     pub at: Moment,
+}
+
+/// A stored marker, as it bears on the running process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MarkerStatus {
+    /// There is none, or that of an earlier process which was never admitted.
+    Missing,
+    /// The master was admitted, and has restarted or lost data since.
+    Inherited,
+    /// It has another maximum TTL than this client.
+    OtherTtl(Marker),
+    /// It is about the running process.
+    Own(Marker),
+}
+
+impl MarkerStatus {
+    pub(super) fn own(self) -> Option<Marker> {
+        match self {
+            Self::Own(marker) => Some(marker),
+            Self::Missing | Self::Inherited | Self::OtherTtl(_) => None,
+        }
+    }
 }
 
 /// A master's admission state, as derived from its marker.
@@ -80,6 +103,8 @@ pub struct View {
     pub current: bool,
     /// The in-flight request.
     pub asked: Option<Asked>,
+    /// From when its ledger lists every holder; [`Moment::ZERO`] if it cannot evict one.
+    pub ledger_complete_at: Moment,
 }
 
 impl View {
@@ -88,7 +113,24 @@ impl View {
         known: Known::Away,
         current: false,
         asked: None,
+        ledger_complete_at: Moment::ZERO,
     };
+
+    /// Interprets a reading.
+    pub(crate) fn of(reading: &Reading, config: &AdmissionConfig) -> Self {
+        let complete_at = |age| reading.at.plus(config.roll_call).minus(age);
+        Self {
+            known: Known::of(reading, config),
+            ledger_complete_at: reading.ledger_age.map_or(Moment::ZERO, complete_at),
+            ..Self::AWAY
+        }
+    }
+
+    /// Whether the master's next write depends on the other masters. Its driver first tries to connect
+    /// to all of them, or a new deployment would look like an old one with masters down.
+    pub fn awaits_others(&self) -> bool {
+        self.is_missing() || matches!(self.known, Known::Fresh(_))
+    }
 
     /// Whether the master answered on its present connection.
     pub(super) fn has_answered(&self) -> bool {
@@ -118,7 +160,7 @@ impl View {
     }
 
     /// Whether it shows that the deployment is not new. An invalid marker counts, to be safe.
-    pub(super) fn shows_a_member(&self) -> bool {
+    pub(crate) fn shows_a_member(&self) -> bool {
         match self.known {
             Known::BadMarker(_) | Known::Inherited | Known::Member(_) => true,
             Known::Away
@@ -164,28 +206,27 @@ impl View {
 }
 
 impl Known {
-    /// Interprets a reading.
-    pub(super) fn of(reading: &Reading, config: &AdmissionConfig) -> Self {
-        let Some(marker) = reading.marker else {
-            return Self::Missing;
+    fn of(reading: &Reading, config: &AdmissionConfig) -> Self {
+        let marker = match reading.marker {
+            MarkerStatus::Missing => return Self::Missing,
+            MarkerStatus::Inherited => return Self::Inherited,
+            MarkerStatus::OtherTtl(marker) => {
+                return Self::BadMarker(InvalidMarker::OtherTtl(marker.max_ttl));
+            }
+            MarkerStatus::Own(marker) => marker,
         };
-        if marker.max_ttl != config.max_ttl {
-            return Self::BadMarker(InvalidMarker::OtherTtl(marker.max_ttl));
-        }
-        let own = marker.run_id == reading.server.run_id;
+
         let after = |period| end_of(period, reading, &marker, config);
         match marker.state {
-            MarkerState::Seen if own => Self::Seen(after(config.quarantine())),
-            MarkerState::Fresh if own => Self::Fresh(after(config.roll_call_period())),
+            MarkerState::Seen => Self::Seen(after(config.quarantine())),
+            MarkerState::Fresh => Self::Fresh(after(config.roll_call_period())),
 
             // A roll call dates its marker back by one quarantine, which strict mode does not accept.
-            MarkerState::Member if own && marker.by_roll_call => match config.policy {
+            MarkerState::Member if marker.origin() == Origin::RollCall => match config.policy {
                 RestartPolicy::Strict => Self::Member(after(config.quarantine().saturating_mul(2))),
                 _ => Self::Member(Moment::ZERO),
             },
-            MarkerState::Member if own => Self::Member(after(config.quarantine())),
-            MarkerState::Member => Self::Inherited,
-            MarkerState::Seen | MarkerState::Fresh => Self::Missing,
+            MarkerState::Member => Self::Member(after(config.quarantine())),
         }
     }
 }
@@ -201,8 +242,8 @@ fn end_of(
     config: &AdmissionConfig,
 ) -> Moment {
     let left = reading.server.time.until(marker.since.plus(period));
-    // The two sentinel values skip the period even if it is longer than the time since 1970.
-    if marker.since <= ServerTime::LONG_AGO || left.is_zero() {
+    // The period may be longer than the time since 1970.
+    if !marker.follows_a_loss() || left.is_zero() {
         Moment::ZERO
     } else {
         let span = left.saturating_add(config.drift.of(left));

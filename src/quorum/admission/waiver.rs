@@ -15,7 +15,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{AdmissionConfig, Marker, MarkerState, RestartPolicy, RunId, ServerTime};
+use super::{AdmissionConfig, Marker, MarkerState, Origin, RestartPolicy, RunId, ServerTime};
 use crate::quorum::Moment;
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ impl Marker {
             let is_same = (stored.state, stored.since) == (self.state, self.since);
             // A roll call's result is dated at least one quarantine before its start.
             let is_its_result = self.state == MarkerState::Fresh
-                && stored.by_roll_call
+                && stored.origin() == Origin::RollCall
                 && stored.since <= self.since.minus(quarantine);
 
             let continues = stored.run_id == self.run_id && (is_same || is_its_result);
@@ -196,8 +196,8 @@ impl Judgement {
         now: Moment,
     ) -> Self {
         let has_lost_nothing = |marker: Marker| {
-            let looks_new = marker.state == MarkerState::Fresh || marker.by_roll_call;
-            marker.run_id == process.run_id && (marker.since <= ServerTime::LONG_AGO || looks_new)
+            let looks_new = marker.state == MarkerState::Fresh;
+            marker.run_id == process.run_id && (marker.origin() != Origin::Loss || looks_new)
         };
         let may_be_new = config.policy == RestartPolicy::Usual && earlier.is_none();
         let is_new = may_be_new && stored.is_none_or(has_lost_nothing);

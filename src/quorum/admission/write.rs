@@ -5,7 +5,7 @@
 //! 2. A *member* marker of the running process stays one; only a `since` in the future is reset to
 //!    now.
 
-use super::{AdmissionConfig, Full, Marker, MarkerState, Rules, RunId, ServerTime};
+use super::{AdmissionConfig, Marker, MarkerState, MarkerStatus, Origin, Rules, RunId, ServerTime};
 use std::time::Duration;
 
 /// A server's identity, clock and uptime.
@@ -88,18 +88,6 @@ pub struct Order {
     pub roll_call: Duration,
 }
 
-/// A marker, interpreted relative to the running process.
-#[derive(Clone, Copy)]
-enum Own {
-    /// No marker, or one from an earlier process that was never admitted.
-    Missing,
-    Seen(Marker),
-    Fresh(Marker),
-    Member(Marker),
-    /// A process before this one was admitted.
-    Inherited,
-}
-
 impl Order {
     /// Creates a request with the deployment's settings.
     pub fn new(write: Write, run_id: Option<RunId>, config: &AdmissionConfig) -> Self {
@@ -112,88 +100,88 @@ impl Order {
         }
     }
 
-    /// The marker that results on this server.
-    pub fn result(&self, current: Option<Marker>, server: &ServerFacts) -> Option<Marker> {
-        self.result_under::<Full>(current, server)
-    }
-
-    /// As [`result`](Self::result) under other rules, for the model checker.
-    pub fn result_under<R: Rules>(
+    /// The marker that results on this server. `None` stands for one that the order does not concern.
+    pub(super) fn apply<R: Rules>(
         &self,
-        current: Option<Marker>,
+        current: MarkerStatus,
         server: &ServerFacts,
     ) -> Option<Marker> {
         if self.run_id.is_some_and(|meant| meant != server.run_id) {
-            return current;
+            return None;
         }
 
-        if self.write == Write::AdmitByHand {
-            return Some(self.admit_by_hand(current, server));
-        }
+        let marker = match current {
+            _ if self.write == Write::AdmitByHand => self.admit_by_hand(current, server),
+            // The clients' settings conflict. The marker stays, so that its reading reports that.
+            MarkerStatus::OtherTtl(_) => return None,
+            MarkerStatus::Missing => self.create::<R>(server)?,
+            MarkerStatus::Inherited if self.write == Write::Quarantine => {
+                self.marker(MarkerState::Member, server, server.time)
+            }
+            MarkerStatus::Inherited => return None,
 
-        // The clients' settings conflict. The marker stays, so that its reading reports that.
-        if current.is_some_and(|marker| marker.max_ttl != self.max_ttl) {
-            return current;
-        }
-
-        // A time in the future is clamped. Otherwise, setting the clock back would lengthen the
-        // quarantine by that amount.
-        let current = current.map(|marker| Marker {
-            since: marker.since.min(server.time),
-            ..marker
-        });
-        self.change::<R>(current, server).or(current)
+            // A time in the future is clamped. Otherwise, setting the clock back would lengthen the
+            // quarantine by that amount.
+            MarkerStatus::Own(mut own) => {
+                own.since = own.since.min(server.time);
+                self.change::<R>(own, server).unwrap_or(own)
+            }
+        };
+        Some(marker)
     }
 
     /// A marker that lets the server vote at once. A member that already does keeps its time.
-    fn admit_by_hand(&self, current: Option<Marker>, server: &ServerFacts) -> Marker {
-        let since = match own(current, server) {
-            Own::Member(marker)
-                if marker.since == ServerTime::ZERO || self.is_past(marker.since, server.time) =>
-            {
+    fn admit_by_hand(&self, current: MarkerStatus, server: &ServerFacts) -> Marker {
+        let votes = |marker: Marker| {
+            (marker.state, marker.run_id) == (MarkerState::Member, server.run_id)
+                && (marker.origin() == Origin::New || self.is_past(marker.since, server.time))
+        };
+        let since = match current {
+            MarkerStatus::Own(marker) | MarkerStatus::OtherTtl(marker) if votes(marker) => {
                 marker.since
             }
-            Own::Missing | Own::Seen(_) | Own::Fresh(_) | Own::Member(_) | Own::Inherited => {
-                // Old enough to vote at once, yet distinct from an admission before a flush.
-                let past = server.time.minus(self.quarantine);
-                past.max(ServerTime::LONG_AGO)
-            }
+            // Old enough to vote at once, yet distinct from an admission before a flush.
+            MarkerStatus::Missing
+            | MarkerStatus::Inherited
+            | MarkerStatus::OtherTtl(_)
+            | MarkerStatus::Own(_) => server.time.minus(self.quarantine).max(ServerTime::LONG_AGO),
         };
         self.marker(MarkerState::Member, server, since)
     }
 
-    /// The marker that is written, or `None` to leave what is there.
-    fn change<R: Rules>(&self, current: Option<Marker>, server: &ServerFacts) -> Option<Marker> {
-        let now = server.time;
+    /// The first marker of a master.
+    fn create<R: Rules>(&self, server: &ServerFacts) -> Option<Marker> {
+        let (state, since) = match self.write {
+            Write::Claim if R::COMMIT_PHASE => {
+                (MarkerState::Fresh, server.time.max(ServerTime::LONG_AGO))
+            }
+            Write::Claim | Write::DeclareNew => (MarkerState::Member, ServerTime::ZERO),
+            Write::Quarantine => (MarkerState::Member, server.time),
+            Write::Seen => (MarkerState::Seen, server.intact_since::<R>()),
+            Write::Look | Write::Commit | Write::AdmitByHand => return None,
+        };
+        Some(self.marker(state, server, since))
+    }
+
+    /// The marker that follows one of the running process.
+    fn change<R: Rules>(&self, own: Marker, server: &ServerFacts) -> Option<Marker> {
         let make = |state, since| Some(self.marker(state, server, since));
+        let is_past = self.is_past(own.since, server.time);
 
-        match (self.write, own(current, server)) {
-            (Write::Claim, Own::Missing | Own::Seen(_)) if R::COMMIT_PHASE => {
-                make(MarkerState::Fresh, now.max(ServerTime::LONG_AGO))
+        match (self.write, own.state) {
+            (Write::Claim, MarkerState::Seen)
+            | (Write::DeclareNew, MarkerState::Seen | MarkerState::Fresh) => {
+                self.create::<R>(server)
             }
-
-            // This arm and the next are for the model checker, which disables a rule to reach each.
-            (Write::Claim, Own::Missing | Own::Seen(_)) => {
-                make(MarkerState::Member, ServerTime::ZERO)
-            }
-            (Write::Claim, Own::Member(marker))
-                if !R::CLAIM_SPARES_QUARANTINE && !self.is_past(marker.since, now) =>
-            {
-                make(MarkerState::Fresh, now)
-            }
-
-            (Write::Commit, Own::Fresh(claim)) => self.commit::<R>(claim, server),
-            (Write::DeclareNew, Own::Missing | Own::Seen(_) | Own::Fresh(_)) => {
-                make(MarkerState::Member, ServerTime::ZERO)
-            }
-            (Write::Quarantine, Own::Missing | Own::Inherited) => make(MarkerState::Member, now),
+            (Write::Commit, MarkerState::Fresh) => self.commit::<R>(own, server),
 
             // The process has lost nothing since it was seen, so that time counts as served.
-            (Write::Quarantine, Own::Seen(marker)) => make(MarkerState::Member, marker.since),
+            (Write::Quarantine, MarkerState::Seen) => make(MarkerState::Member, own.since),
+            (Write::Seen, MarkerState::Seen) if is_past => make(MarkerState::Member, own.since),
 
-            (Write::Seen, Own::Missing) => make(MarkerState::Seen, server.intact_since::<R>()),
-            (Write::Seen, Own::Seen(marker)) if self.is_past(marker.since, now) => {
-                make(MarkerState::Member, marker.since)
+            // Only the model checker reaches this arm, by disabling the rule.
+            (Write::Claim, MarkerState::Member) if !R::CLAIM_SPARES_QUARANTINE && !is_past => {
+                make(MarkerState::Fresh, server.time)
             }
 
             (
@@ -204,14 +192,14 @@ impl Order {
                 | Write::Seen
                 | Write::DeclareNew
                 | Write::AdmitByHand,
-                Own::Missing | Own::Seen(_) | Own::Fresh(_) | Own::Member(_) | Own::Inherited,
+                MarkerState::Seen | MarkerState::Fresh | MarkerState::Member,
             ) => None,
         }
     }
 
     /// The marker that follows `claim`, or `None` while its roll call lasts.
     fn commit<R: Rules>(&self, claim: Marker, server: &ServerFacts) -> Option<Marker> {
-        if claim.since == ServerTime::ZERO {
+        if claim.origin() == Origin::New {
             return Some(self.marker(MarkerState::Member, server, ServerTime::ZERO));
         }
         if server.time < claim.since.plus(self.roll_call) {
@@ -241,18 +229,5 @@ impl Order {
             max_ttl: self.max_ttl,
             by_roll_call: false,
         }
-    }
-}
-
-fn own(current: Option<Marker>, server: &ServerFacts) -> Own {
-    let Some(marker) = current else {
-        return Own::Missing;
-    };
-    match (marker.state, marker.run_id == server.run_id) {
-        (MarkerState::Seen | MarkerState::Fresh, false) => Own::Missing,
-        (MarkerState::Member, false) => Own::Inherited,
-        (MarkerState::Seen, true) => Own::Seen(marker),
-        (MarkerState::Fresh, true) => Own::Fresh(marker),
-        (MarkerState::Member, true) => Own::Member(marker),
     }
 }

@@ -1,5 +1,6 @@
 //! Restart detection, quarantine and counter restoration on real servers (R25, case 2).
 
+mod absent_clients;
 mod bounded;
 mod bounded_by_default;
 mod emptied;

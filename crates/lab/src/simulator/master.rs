@@ -11,8 +11,8 @@ use crate::plan::{Persistence, Setting};
 use crate::rules::Rules;
 use crate::time::{Clock, Time, nanos};
 use quorumlock::quorum::{
-    AdmissionConfig, Drift, Fence, Marker, MarkerEditor, MarkerState, Moment, Observation, Raised,
-    Reading, RunId, ServerFacts, ServerTime, Stored, Write,
+    AdmissionConfig, Drift, Fence, Marker, MarkerEditor, MarkerState, Observation, Origin, Raised,
+    RunId, ServerFacts, ServerTime, Stored,
 };
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(crate) struct Memory {
     marker: Option<Marker>,
     /// Whether it has the blank marker with which `masters start` declares a server new.
     is_declared_new: bool,
-    /// The replication ID at the last reading of the marker.
+    /// The replication ID at the last write of the marker.
     replication_id: u16,
 }
 
@@ -354,35 +354,16 @@ impl Master {
     }
 
     fn admit<R: Rules>(&mut self, request: &MarkerRequest, now: Time) -> (Reply, Effect) {
-        let server = self.facts(now);
-        let stored_id = std::mem::replace(&mut self.memory.replication_id, self.process);
-        // A failover and back keeps the run ID but changes the replication ID, so start a
-        // quarantine now. A marker with another run ID leads to one anyway.
-        if R::CHECKS_REPLICATION_ID
-            && self.promoted
-            && stored_id != self.process
-            && let Some(marker) = &mut self.memory.marker
-            && marker.run_id == server.run_id
-        {
-            (marker.state, marker.since) = (MarkerState::Member, server.time);
-            marker.by_roll_call = false;
+        let editor = MarkerEditor::<R::Admission>::new(request.config, None);
+        let seen = self.observation(now);
+        let edited = editor.edit(0, request.order, &seen, &[request.remembered], request.sent);
+        if edited.is_some() {
+            self.memory.replication_id = self.process;
         }
 
-        let (order, stored) = (request.order, self.memory.marker);
-        let mut seen = Observation::new(server, stored);
-        seen.is_declared_new = self.memory.is_declared_new;
-        seen.has_lost_lock = request.has_lost_lock;
-        let has_evidence = request.witnessed.is_some() || self.was_flushed;
-        let marker = if has_evidence || order.write == Write::Claim {
-            let editor = MarkerEditor::<R::Admission>::new(request.config, None);
-            editor
-                .edit(0, order, &seen, &[request.witnessed])
-                .or(stored)
-        } else {
-            order.result_under::<R::Admission>(stored, &server)
-        };
-
-        let by_roll_call = |marker: Option<Marker>| marker.is_some_and(|it| it.by_roll_call);
+        let (stored, marker) = (seen.marker, edited.or(seen.marker));
+        let by_roll_call =
+            |it: Option<Marker>| it.is_some_and(|it| it.origin() == Origin::RollCall);
         let ends_roll_call = by_roll_call(marker) && !by_roll_call(stored);
         let effect = match ends_roll_call && self.was_member {
             true => Effect::Missing,
@@ -391,16 +372,18 @@ impl Master {
         self.memory.marker = marker;
         self.memory.is_declared_new &= marker.is_none();
         self.was_member |= marker.is_some_and(|marker| marker.state == MarkerState::Member);
-        (Reply::Marker(Box::new(self.reading(now))), effect)
+        (Reply::Marker(Box::new(self.observation(now))), effect)
     }
 
-    /// The result of reading the marker now. The client fills in the time of receipt.
-    pub(crate) fn reading(&self, now: Time) -> Reading {
-        Reading {
-            server: self.facts(now),
-            marker: self.memory.marker,
-            at: Moment::ZERO,
-        }
+    /// What it reports with its marker.
+    pub(crate) fn observation(&self, now: Time) -> Observation {
+        let mut seen = Observation::new(self.facts(now), self.memory.marker);
+        seen.is_declared_new = self.memory.is_declared_new;
+        seen.never_deleted = !self.was_flushed;
+        seen.has_expiring_keys = self.memory.key.is_some();
+        seen.replicated = self.promoted;
+        seen.lineage_changed = self.promoted && self.memory.replication_id != self.process;
+        seen
     }
 
     fn facts(&self, now: Time) -> ServerFacts {

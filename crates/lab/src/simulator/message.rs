@@ -2,7 +2,9 @@
 
 use super::kinds::{Found, Query};
 use crate::history::{RequestKind, TokenId};
-use quorumlock::quorum::{AdmissionConfig, Fence, Marker, Order, Raised, Reading, ServerTime};
+use quorumlock::quorum::{
+    AdmissionConfig, Fence, Marker, Moment, Observation, Order, Raised, Remembered, ServerTime,
+};
 use std::time::Duration;
 
 /// Routes a reply back to the operation that sent the request.
@@ -70,10 +72,9 @@ pub(crate) enum Command {
 pub(crate) struct MarkerRequest {
     pub(crate) order: Order,
     pub(crate) config: AdmissionConfig,
-    /// The latest membership that the client has seen of this master.
-    pub(crate) witnessed: Option<Marker>,
-    /// The client relies on a lock whose key is gone.
-    pub(crate) has_lost_lock: bool,
+    /// What the client knew of this master when it `sent` the request.
+    pub(crate) remembered: Remembered,
+    pub(crate) sent: Moment,
 }
 
 /// A master's reply.
@@ -91,7 +92,7 @@ pub(crate) enum Reply {
     Raised(Raised),
     /// The fencing counter and the master's clock.
     Counter(Option<Fence>, ServerTime),
-    Marker(Box<Reading>),
+    Marker(Box<Observation>),
     Listening,
     Found(Box<Found>),
     /// A grant or a counter that does not count, because the master's marker has changed.

@@ -322,7 +322,7 @@ impl<'p, R: Rules> World<'p, R> {
         self.env
             .note_counter(index, counter_before, master.counter());
         if let (Command::Admit(request), Some(annotations)) = (command, &mut self.env.annotations)
-            && request.has_lost_lock
+            && request.remembered.has_lost_lock(request.sent)
             && master.marker() != marker_before
         {
             annotations.objections.insert(self.env.events.len() - 1);

@@ -12,7 +12,7 @@ const READ_MARKER: &str = "GET marker";
 fn admit(fixture: &mut Fixture, master: usize, marker: &str, links: Option<Vec<u64>>) {
     let marker = MarkerCheck {
         key: b"marker".to_vec(),
-        text: marker.to_owned(),
+        text: marker.into(),
         replication_id: None,
         syncs: None,
         ledger: None,
@@ -52,6 +52,25 @@ fn a_grant_counts_only_if_the_marker_is_unchanged_after_it() {
         let rollback = Vec::from_iter(was_discarded.then_some("Delete a"));
         assert_eq!(fixture.commands(0), rollback);
     }
+}
+
+/// An objection lasts for a quarantine after that contact.
+#[test]
+fn contact_with_a_process_takes_a_passed_check_or_the_end_of_its_socket() {
+    let mut fixture = Fixture::new(1);
+    admit(&mut fixture, 0, "one", None);
+    let [passed, failed] = ["one", "two"].map(|marker| {
+        fixture.wait(millis(10));
+        let attempt = fixture.acquire(marker);
+        assert_eq!(fixture.commands(0).last().unwrap(), READ_MARKER);
+        fixture.reply(0, vec![Value::Okay, text(marker)]);
+        (fixture.now, attempt)
+    });
+    assert_eq!(fixture.client.links()[0].contact, passed.0);
+
+    fixture.wait(millis(10));
+    fixture.reset(0);
+    assert_eq!(fixture.client.links()[0].contact, failed.0);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::AdmissionDriver;
 use crate::master::commands::parse;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{CAUSE_KEY, QuarantineCause, Script, ask};
-use crate::quorum::{Marker, MarkerState, Observation, ServerTime};
+use crate::quorum::{Marker, MarkerState, Observation};
 use redis::Value;
 
 impl AdmissionDriver {
@@ -59,7 +59,7 @@ impl AdmissionDriver {
         seen.marker.filter(|marker| {
             marker.state == MarkerState::Member
                 && marker.run_id == seen.server.run_id
-                && marker.since > ServerTime::LONG_AGO
+                && marker.follows_a_loss()
                 && marker.since.plus(period) > seen.server.time
         })
     }

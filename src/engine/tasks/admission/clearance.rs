@@ -6,7 +6,7 @@ use crate::master::commands::parse;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{FLUSH_KEY, Fault, FaultKind, QuarantineCause as Cause, ask};
 use crate::quorum::{
-    ErasureEvidence, InvalidMarker, Judgement, Known, Marker, MarkerState, Moment, Process,
+    ErasureEvidence, InvalidMarker, Judgement, Known, Marker, MarkerState, Moment, Origin, Process,
     RestartPolicy, ServerTime,
 };
 use crate::sys::clock;
@@ -190,8 +190,14 @@ impl AdmissionDriver {
 impl State {
     /// Objects to a roll call, since the caller knew the server by `marker` before a restart.
     pub(super) fn object(&mut self, marker: Option<Marker>) {
-        self.remembered[MASTER] = marker;
-        self.memories[MASTER].lost_until = Some(Moment::MAX);
+        self.remember(marker);
+        self.remembered[MASTER].lost_until = Some(Moment::MAX);
+    }
+
+    /// The caller has been using the server under this `membership`.
+    pub(super) fn remember(&mut self, membership: Option<Marker>) {
+        self.remembered[MASTER].membership = membership;
+        self.remembered[MASTER].handle_contact(clock::now());
     }
 
     /// Remembers a cleared roll call as a membership, if `snapshot` shows a loss before its end.
@@ -202,8 +208,8 @@ impl State {
         let stored = snapshot.observation().marker;
         let quarantine = self.editor.config().quarantine();
 
-        if marker.was_lost(stored, quarantine) || !snapshot.is_process_of(marker) {
-            self.remembered[MASTER] = Some(marker.as_granting());
+        if marker.was_lost(stored, quarantine) || !snapshot.identity().is_process_of(marker) {
+            self.remember(Some(marker.as_granting()));
             self.cleared_roll_call = None;
         } else if stored != Some(marker) {
             self.cleared_roll_call = None;
@@ -214,7 +220,7 @@ impl State {
     fn objects_to_an_erasure(&self, reading: &Snapshot) -> bool {
         let quarantine = self.editor.config().quarantine();
         let was_voting = |before: Marker| {
-            reading.is_process_of(before)
+            reading.identity().is_process_of(before)
                 && before.since.plus(quarantine) <= reading.report.facts.time
         };
 
@@ -222,8 +228,8 @@ impl State {
         let is_plain = self.masters.len() == 1 && !reading.is_group && !reading.report.replicated;
         is_plain
             && !self.is_observer
-            && self.memories[MASTER].lost_until.is_some()
-            && self.remembered[MASTER].is_some_and(was_voting)
+            && self.remembered[MASTER].lost_until.is_some()
+            && self.remembered[MASTER].membership.is_some_and(was_voting)
     }
 
     /// Admission's latest reading and its judgement. Only in strict mode do external locks wait
@@ -245,7 +251,8 @@ impl State {
         let judgement = Judgement {
             process: snapshot.process(),
             from,
-            is_restart: !marker.is_some_and(|marker| marker.as_granting().by_roll_call),
+            is_restart: marker
+                .is_none_or(|marker| marker.as_granting().origin() != Origin::RollCall),
             marker,
             erasures: 0,
         };
@@ -314,8 +321,7 @@ fn records_a_loss(snapshot: &Snapshot) -> bool {
     snapshot.observation().marker.is_some_and(|marker| {
         marker.run_id != snapshot.report.facts.run_id
             || marker.state != MarkerState::Fresh
-                && marker.since != ServerTime::ZERO
-                && !marker.by_roll_call
+                && matches!(marker.origin(), Origin::Vouched | Origin::Loss)
     })
 }
 
@@ -355,10 +361,10 @@ mod tests {
         #[rustfmt::skip]
         let cases: [(&str, usize, Change, bool); 9] = [
             ("a flush",              1, |_, _| (), true),
-            ("a restart",            1, |it, _| it.remembered[MASTER] = marker("member b 0 60000"), false),
-            ("a running quarantine", 1, |it, _| it.remembered[MASTER] = marker("member a 999999000 60000"), false),
-            ("an unknown server",    1, |it, _| it.remembered[MASTER] = None, false),
-            ("no lost lock",         1, |it, _| it.memories[MASTER].lost_until = None, false),
+            ("a restart",            1, |it, _| it.remembered[MASTER].membership = marker("member b 0 60000"), false),
+            ("a running quarantine", 1, |it, _| it.remembered[MASTER].membership = marker("member a 999999000 60000"), false),
+            ("an unknown server",    1, |it, _| it.remembered[MASTER].membership = None, false),
+            ("no lost lock",         1, |it, _| it.remembered[MASTER].lost_until = None, false),
             ("an observer",          1, |it, _| it.is_observer = true, false),
             ("replication",          1, |_, it| it.report.replicated = true, false),
             ("a group",              1, |_, it| it.is_group = true, false),
@@ -366,8 +372,8 @@ mod tests {
         ];
         for (case, masters, change, expected) in cases {
             let (mut state, mut snapshot) = (state(masters), reading(""));
-            state.remembered[MASTER] = marker("member a 0 60000");
-            state.memories[MASTER].lost_until = Some(Moment::MAX);
+            state.remembered[MASTER].membership = marker("member a 0 60000");
+            state.remembered[MASTER].lost_until = Some(Moment::MAX);
 
             change(&mut state, &mut snapshot);
             assert_eq!(state.objects_to_an_erasure(&snapshot), expected, "{case}");
@@ -396,7 +402,7 @@ mod tests {
 
             let granting = marker(cleared).map(Marker::as_granting);
             assert_eq!(
-                state.remembered[MASTER] == granting,
+                state.remembered[MASTER].membership == granting,
                 is_remembered,
                 "{case}"
             );

@@ -13,7 +13,7 @@ use crate::master::commands::scan::Page;
 use crate::master::restart::repair::StorageMark;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{REPAIR_KEY, Script, ask, swap};
-use crate::quorum::{MarkerState, ServerTime};
+use crate::quorum::{MarkerState, Origin};
 use redis::Value;
 
 impl AdmissionDriver {
@@ -36,7 +36,7 @@ impl AdmissionDriver {
         let seen = old.observation();
         seen.marker.is_none()
             && !seen.is_declared_new
-            && written.is_some_and(|marker| marker.since != ServerTime::ZERO)
+            && written.is_some_and(|marker| marker.origin() != Origin::New)
             && known.len() + 1 >= self.engine.core.quorum()
             && known.iter().all(is_unused)
     }

@@ -1,19 +1,13 @@
-//! Lets the holder of a long lock notice that a master was emptied, and object to its roll call.
+//! Looks for the keys of this handle's locks, after a master may have been emptied.
 //!
-//! `quorum/admission/objection.rs` has the rules. This gathers the evidence of a lost lock.
-//!
-//! Invariant: a lock is checked at most one [`HOLD_CHECK`] after its grant or its previous check,
-//! unless it has ended by then.
+//! A key that is gone makes the handle object to a roll call, as `quorum/admission/objection.rs` decides.
 
 use super::AdmissionDriver;
-use crate::engine::client::Command;
 use crate::engine::shared::LockState;
 use crate::master::ask;
 use crate::master::commands::parse;
-use crate::master::restart::repair::admission_of;
-use crate::quorum::{HOLD_CHECK, Marker, Moment, Readers, RestartPolicy};
+use crate::quorum::Readers;
 use crate::sys::clock;
-use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
 use std::future::ready;
@@ -23,59 +17,18 @@ use std::sync::Arc;
 const KEYS_PER_PAGE: usize = 512;
 
 impl AdmissionDriver {
-    /// Checks `master` for as long as the handle has long holds.
-    pub(crate) async fn run_hold_checks(&self, master: usize) {
-        let policy = self.engine.core.settings.admission.policy;
-        if matches!(policy, RestartPolicy::Off | RestartPolicy::ReadOnly) {
-            return;
+    /// Returns whether a lock is lost, or `None` if `master` has not answered.
+    pub(super) async fn examine(&self, master: usize, has_marker_changed: bool) -> Option<bool> {
+        let before = self.state.borrow().remembered[master];
+        if !before.must_examine(has_marker_changed) {
+            return Some(false);
         }
 
-        let mut checked_at = Moment::ZERO;
-        loop {
-            let Some(oldest) = self.engine.oldest_hold() else {
-                self.engine.progress.notified().await;
-                continue;
-            };
-
-            let now = clock::now();
-            let due = oldest.max(checked_at).plus(HOLD_CHECK);
-            if now < due {
-                tokio::time::sleep(now.until(due)).await;
-            } else {
-                checked_at = now;
-                join(self.check_holds(master), self.relist(master)).await;
-            }
-        }
-    }
-
-    /// Returns `None` if the master has not answered. The next check then makes up for it.
-    async fn check_holds(&self, master: usize) -> Option<()> {
-        let read = Command::one(ask(&[b"GET", &self.engine.group(master).marker_key()]));
-        let reply = self.engine.observe(master, read).await?;
-        let stored = parse::bytes(&reply).unwrap_or_default();
-
-        // A grant or a reconnect may have revealed the loss first.
-        let (has_changed, is_replaced, losses) = {
-            let state = self.state.borrow();
-            let known = state.snapshot(master).map(|snapshot| &snapshot.stored[0]);
-            let changed = known.filter(|known| *known != stored);
-            let is_replaced = changed.is_some_and(|known| !is_same_roll_call(known, stored));
-            (
-                changed.is_some(),
-                is_replaced,
-                state.memories[master].unexamined_losses,
-            )
-        };
-
-        let lost = match is_replaced || losses > 0 {
-            true => self.find_lost_lock(master).await?,
-            false => None,
-        };
-        self.state.borrow_mut().memories[master].handle_examined(losses, lost.as_deref());
-        if has_changed || lost.is_some() {
-            self.recheck_admission(master);
-        }
-        Some(())
+        let lost = self.find_lost_lock(master).await?;
+        let lost_until = lost.as_deref().map(LockState::valid_until);
+        let remembered = &mut self.state.borrow_mut().remembered[master];
+        remembered.handle_examined(before.unexamined_losses, lost_until);
+        Some(lost.is_some())
     }
 
     /// A lock that `master` has lost, or else one that another master has. Those that never had its
@@ -115,16 +68,6 @@ impl AdmissionDriver {
         }
         Some(None)
     }
-}
-
-/// Whether one roll call has admitted both markers, which then differ only in their maximum TTL.
-/// That is no loss, and an objection would quarantine an intact master.
-fn is_same_roll_call(known: &[u8], stored: &[u8]) -> bool {
-    let admission = |bytes| {
-        let marker = Marker::parse(bytes).ok()?;
-        marker.by_roll_call.then(|| admission_of(marker))
-    };
-    admission(known).is_some_and(|known| Some(known) == admission(stored))
 }
 
 fn has_token(value: &Value, token: &str) -> bool {

@@ -1,21 +1,22 @@
-//! The roll call for a new ledger, in which holders enter their locks again.
+//! Reads the age of a master's ledger, and enters this handle's locks in a new one.
 //!
-//! A ledger is new after an upgrade, a change of the policy, or its own eviction. Unlike a marker's
-//! roll call, this one cannot end in a quarantine, and says nothing about counters or periods.
+//! A ledger is new after an upgrade, a change of the policy, or its own eviction. `Admission` holds
+//! its roll call.
 //!
 //! Invariant: where the ledger can be evicted, a grant counts only if the ledger that was there after
-//! it had existed for a whole roll call.
+//! it is the one whose age admission has judged.
 
 use super::AdmissionDriver;
 use crate::engine::client::Command;
-use crate::engine::shared::{LockState, Trust};
+use crate::engine::shared::LockState;
 use crate::master::commands::ledger::{self, Ledger, Tended};
 use crate::master::commands::parse::{self, into_result};
-use crate::master::{Fault, FaultKind, ask, server_time};
+use crate::master::{Fault, ask, server_time};
 use crate::quorum::Moment;
 use crate::sys::clock;
 use futures_util::future::join_all;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How many locks are entered at once. All of them together could overflow the link's backlog.
 const LOCKS_PER_PAGE: usize = 512;
@@ -24,8 +25,14 @@ const LOCKS_PER_PAGE: usize = 512;
 #[derive(Clone)]
 pub(super) struct EvictableLedger {
     pub(super) id: String,
-    /// The end of its roll call.
-    pub(super) complete_at: Moment,
+    age: Duration,
+    read_at: Moment,
+}
+
+impl EvictableLedger {
+    pub(super) fn age(&self, now: Moment) -> Duration {
+        self.age.saturating_add(now.since(self.read_at))
+    }
 }
 
 impl AdmissionDriver {
@@ -42,9 +49,8 @@ impl AdmissionDriver {
 
         let Tended { id, age, .. } =
             Tended::parse(&self.engine.query(master, ledger::tend(&key)).await?)?;
-        let roll_call = self.engine.core.settings.admission.roll_call;
-        let complete_at = clock::now().plus(roll_call.saturating_sub(age));
-        Ok(Some(EvictableLedger { id, complete_at }))
+        let read_at = clock::now();
+        Ok(Some(EvictableLedger { id, age, read_at }))
     }
 
     /// A new socket to `master` is about to take requests.
@@ -54,7 +60,7 @@ impl AdmissionDriver {
         ledger: &Ledger,
         is_first: bool,
     ) {
-        let listed_in = &mut self.state.borrow_mut().memories[master].listed_in;
+        let listed_in = &mut self.state.borrow_mut().known_ids[master].listed_in;
         match ledger {
             // Entering its locks again could undo a forced release.
             Ledger::Kept { id, .. } if is_first => listed_in.clone_from(id),
@@ -69,7 +75,7 @@ impl AdmissionDriver {
     pub(super) async fn relist(&self, master: usize) -> Option<()> {
         let engine = &self.engine;
         let key = engine.links()[master].ledger.key().cloned()?;
-        let listed_in = self.state.borrow().memories[master].listed_in.clone();
+        let listed_in = self.state.borrow().known_ids[master].listed_in.clone();
 
         let read = Command::one(ledger::read_id(&key));
         let id = match parse::text(&engine.observe(master, read).await?) {
@@ -100,70 +106,40 @@ impl AdmissionDriver {
         for page in holds.chunks(LOCKS_PER_PAGE) {
             is_complete &= !join_all(page.iter().map(enter)).await.contains(&false);
         }
-        self.state.borrow_mut().memories[master].listed_in = is_complete.then_some(id);
+        self.state.borrow_mut().known_ids[master].listed_in = is_complete.then_some(id);
         Some(())
     }
 
-    /// Judges an answer from `read_at` or later, of a master that votes now. Holders may have entered
-    /// their locks only after that read.
-    pub(in crate::engine::tasks) fn trust_in_ledger(
-        &self,
-        master: usize,
-        read_at: Moment,
-    ) -> Trust {
-        match &self.state.borrow().masters[master].ledger {
-            Some(ledger) if ledger.complete_at > read_at => Trust::failed(too_new()),
-            _ => Trust::INTACT,
-        }
-    }
-
-    /// Fails unless the master's ledger listed every holder when it was read, at `read_at` or later.
+    /// The age of the master's ledger, if it may have replaced one that was evicted.
     ///
     /// This is for a read-only handle, which has no vote to go by and creates no ledger.
-    pub(in crate::engine::tasks) async fn check_ledger(
+    pub(in crate::engine::tasks) async fn read_ledger_age(
         &self,
         master: usize,
         has_erased_keys: bool,
-        read_at: Moment,
-    ) -> Result<(), Fault> {
+    ) -> Result<Option<Duration>, Fault> {
         let ledger = self.engine.links()[master].ledger.clone();
         if let Some(refusal) = ledger.refusal() {
             return Err(refusal.clone());
         }
         let Some(key) = ledger.evictable_key().filter(|_| has_erased_keys) else {
-            return Ok(());
+            return Ok(None);
         };
 
-        let roll_call = self.engine.core.settings.admission.roll_call;
         let read_age = async || {
             let commands = vec![ledger::read_id(key), ask(&[b"TIME"])];
             let mut replies = self.engine.query_many(master, commands).await?.into_iter();
             let created_at = ledger::created_at(&into_result(replies.next())?);
             let now = server_time(&into_result(replies.next())?);
-            Ok::<_, Fault>(
-                created_at
-                    .zip(now)
-                    .map(|(created_at, now)| created_at.until(now)),
-            )
+            let age = created_at.zip(now);
+            Ok::<_, Fault>(age.map(|(created_at, now)| created_at.until(now)))
         };
 
         // Any holder would create a missing ledger within a roll call.
-        let mut age = read_age().await?;
-        if age.is_none() {
-            tokio::time::sleep(roll_call).await;
-            age = read_age().await?;
+        if let Some(age) = read_age().await? {
+            return Ok(Some(age));
         }
-
-        match age {
-            Some(age) if age < roll_call.saturating_add(clock::now().since(read_at)) => {
-                Err(too_new())
-            }
-            _ => Ok(()),
-        }
+        tokio::time::sleep(self.engine.core.settings.admission.roll_call).await;
+        read_age().await
     }
-}
-
-fn too_new() -> Fault {
-    let detail = "it can evict its ledger, which is too new to list every held lock";
-    Fault::with_detail(FaultKind::NotAdmitted, detail)
 }

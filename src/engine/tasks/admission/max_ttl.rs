@@ -11,7 +11,7 @@ use crate::master::commands::parse;
 use crate::master::restart::repair::StorageMark;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, REPAIR_KEY, ask};
-use crate::quorum::{Marker, TtlEvidence};
+use crate::quorum::{Marker, Remembered, TtlEvidence};
 use futures_util::future::{join, join_all};
 
 impl AdmissionDriver {
@@ -43,7 +43,7 @@ impl AdmissionDriver {
     pub(super) async fn with_agreed_max_ttl(
         &self,
         new: Snapshot,
-        remembered: &[Option<Marker>],
+        remembered: &[Remembered],
     ) -> Result<Snapshot, Fault> {
         self.all_tried().await;
         let answered = Vec::from_iter(

@@ -8,6 +8,7 @@
 //! request is accepted, and requests that depend on it are never replayed.
 
 mod causes;
+mod checks;
 mod clearance;
 mod first_use;
 mod holds;
@@ -17,7 +18,6 @@ mod max_ttl;
 mod relayed;
 mod script;
 mod state;
-mod watch;
 
 pub(crate) use relayed::RelayedReading;
 pub(super) use state::State;
@@ -26,8 +26,8 @@ use super::TaskContext;
 use crate::engine::client::{Link, Voter};
 use crate::engine::shared::{Clearance, until};
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{AdmissionCheck, Fault, FaultKind, LEDGER_KEY, MarkerCheck};
-use crate::quorum::{Known, Marker, MarkerState, Moment, Order, RestartPolicy, ServerTime, Write};
+use crate::master::{AdmissionCheck, Fault, FaultKind, LEDGER_KEY};
+use crate::quorum::{Marker, MarkerState, Moment, Order, RestartPolicy, Write};
 use crate::sys::{clock, lock};
 use futures_util::StreamExt;
 use futures_util::future::join;
@@ -48,8 +48,6 @@ pub(crate) struct AdmissionDriver {
     /// Set once the last handle is gone.
     is_stopping: Cell<bool>,
     wake: Notify,
-    /// Wakes the tasks that watch a master, after each change of the state.
-    pub(super) published: Notify,
     /// For each master, notified when a request has seen a replication link that is not recorded.
     pub(super) new_links: Vec<Arc<Notify>>,
     /// Locked while the next is determined, so that a burst of callers shares one reading.
@@ -68,7 +66,6 @@ impl AdmissionDriver {
             idle: Cell::new(true),
             is_stopping: Cell::new(false),
             wake: Notify::new(),
-            published: Notify::new(),
             latest_clearance: Mutex::default(),
             new_links: engine.endpoints.iter().map(|_| Arc::default()).collect(),
         };
@@ -85,7 +82,9 @@ impl AdmissionDriver {
 
     /// Suspends a master's vote until its marker has been read again.
     pub(super) fn recheck(&self, master: usize) {
+        let contact = self.engine.links()[master].contact;
         self.update(|state| {
+            state.remembered[master].handle_contact(contact);
             state.restart(master);
             self.idle.set(false);
         });
@@ -109,7 +108,7 @@ impl AdmissionDriver {
         self.admission(master)?;
         let state = self.state.borrow();
         let snapshot = state.snapshot(master)?;
-        let (mut marker, links) = snapshot.expectations()?;
+        let (mut marker, links) = snapshot.expectations();
 
         let may_fail_over = self.engine.core.settings.watchful
             || self.engine.group(master).can_fail_over()
@@ -125,16 +124,8 @@ impl AdmissionDriver {
     /// A check that the master still has its current admission.
     pub(super) fn continuity_check(&self, master: usize) -> Option<Arc<AdmissionCheck>> {
         self.admission(master)?;
-        let (marker, links) = self.state.borrow().snapshot(master)?.expectations()?;
+        let (marker, links) = self.state.borrow().snapshot(master)?.expectations();
         Some(AdmissionCheck::new(marker, links, &self.new_links[master]).into())
-    }
-
-    /// What to compare a master with, while its admission can change without any request noticing.
-    pub(super) fn watched(&self, master: usize) -> Option<(MarkerCheck, Option<Vec<u64>>)> {
-        let state = self.state.borrow();
-        state
-            .is_watched(master, clock::now())
-            .then(|| state.snapshot(master)?.expectations())?
     }
 
     /// Reads a master again and updates its records. Its vote is suspended only if its admission
@@ -170,6 +161,11 @@ impl AdmissionDriver {
         self.state.borrow().machine.admitted(master, Moment::MAX)
     }
 
+    /// Returns why a grant of `master` would not have counted `at` that earlier moment, if so.
+    pub(super) fn check_at(&self, master: usize, at: Moment) -> Result<(), Fault> {
+        self.state.borrow().voter(master, at).check(at)
+    }
+
     /// Identifies the master's current admission.
     pub(super) fn admission(&self, master: usize) -> Option<Arc<str>> {
         self.state.borrow().admission(master)
@@ -199,31 +195,12 @@ impl AdmissionDriver {
         let now = clock::now();
         let voter = |master| Voter {
             grant_check: self.grant_check(master),
-            ..state.voter_at(master, now)
+            ..state.voter(master, now)
         };
         let voters = Vec::from_iter((0..state.masters.len()).map(voter));
         *lock(&self.engine.core.verdicts) = voters.iter().map(|voter| voter.verdict).collect();
 
-        // The ledger's roll call holds attempts back like the marker's, if only its end is missing.
-        let count = |test: &dyn Fn(&Voter) -> bool| voters.iter().filter(|it| test(it)).count();
-        let voting = count(&|voter| voter.is_admitted(now));
-        let waiting = count(&|voter| voter.awaits_ledger || voter.is_in_roll_call);
-        let awaits_ledgers = count(&|voter| voter.awaits_ledger) > 0
-            && (voting + 1..=voting + waiting).contains(&self.engine.quorum_config.quorum());
-
-        // Masters that are declared new have fresh markers, but no roll call that a wait must outlast.
-        let is_declared_new = |master| {
-            let marker = state
-                .snapshot(master)
-                .and_then(|it| it.observation().marker);
-            marker.is_some_and(|marker| marker.since == ServerTime::ZERO)
-        };
-        let has_roll_call =
-            |master: usize| voters[master].is_in_roll_call && !is_declared_new(master);
-        let awaits_markers =
-            state.machine.awaits_roll_call(now) && (0..voters.len()).any(has_roll_call);
-
-        let in_roll_call = awaits_ledgers || awaits_markers;
+        let in_roll_call = state.machine.awaits_roll_call(now);
         let mut roll_call = lock(&self.engine.core.roll_call);
         match (roll_call.end == Moment::MAX, in_roll_call) {
             (false, true) => *roll_call = now..Moment::MAX,
@@ -234,7 +211,6 @@ impl AdmissionDriver {
 
         self.engine
             .handle_verdicts(voters, self.idle.get(), in_roll_call);
-        self.published.notify_waiters();
     }
 
     /// Reads and writes the masters' markers as the state machine asks. Never returns.
@@ -285,12 +261,7 @@ impl AdmissionDriver {
         let all_tried = !links.iter().any(Link::is_starting);
         let mut idle = all_tried;
         for (master, entry) in state.masters.iter().enumerate() {
-            // Judging a missing marker earlier would mistake a new deployment for one with masters down.
-            let unmarked = matches!(
-                state.machine.view(master).known,
-                Known::Missing | Known::Seen(_) | Known::Fresh(_)
-            );
-            if (all_tried || !unmarked)
+            if (all_tried || !state.machine.view(master).awaits_others())
                 && let Some(order) = state.machine.poll(master, now)
             {
                 start(master, entry.generation, order);
@@ -300,14 +271,7 @@ impl AdmissionDriver {
         self.idle.set(idle);
 
         let retries = state.masters.iter().filter_map(|entry| entry.retry);
-        let ledgers = state
-            .masters
-            .iter()
-            .filter_map(|entry| entry.ledger.as_ref());
-        let ends = ledgers
-            .map(|ledger| ledger.complete_at)
-            .filter(|complete_at| *complete_at > now);
-        let due = retries.chain(ends).chain(state.machine.next_due(now)).min();
+        let due = retries.chain(state.machine.next_due(now)).min();
         due.unwrap_or(Moment::MAX)
     }
 
@@ -373,7 +337,7 @@ impl AdmissionDriver {
     fn report_roll_call(&self, master: usize, new: &Snapshot) {
         let written = new.observation().marker;
         if written.is_some_and(|marker| marker.state == MarkerState::Fresh)
-            && self.state.borrow().remembered[master].is_some()
+            && self.state.borrow().remembered[master].membership.is_some()
         {
             self.engine.notice(
                 "the masters have lost their restart markers, as in a flush or an eviction; new \

@@ -162,7 +162,7 @@ impl<'a> RelayedReading<'a> {
             let is_member = |kept: &Marker| kept.state == MarkerState::Member;
             match earlier.marker_to_remember(&process, now).filter(is_member) {
                 known @ Some(_) => state.object(known),
-                None => state.remembered[MASTER] = earlier.marker.filter(is_member),
+                None => state.remember(earlier.marker.filter(is_member)),
             }
             state.cleared_roll_call = earlier.roll_call(now);
 
@@ -170,16 +170,9 @@ impl<'a> RelayedReading<'a> {
             old.may_be_replaced = earlier.marker == marker && !process.continues(&earlier.process);
         }
 
-        // The first order is a reading. Each later one edits the copy, as if the write had succeeded.
         state.restart(MASTER);
-        let look = state.machine.poll(MASTER, now)?;
-        let first = state.edit(MASTER, look, &old).unwrap_or(old);
-        state.handle_result(MASTER, Ok(first), now);
-        while let Some(order) = state.machine.poll(MASTER, now) {
-            let new = state.edit(MASTER, order, state.snapshot(MASTER)?)?;
-            state.handle_result(MASTER, Ok(new), now);
-        }
-
+        state.handle_copy(MASTER, Ok(old), now);
+        state.run_on_copies(now);
         state.judgement()
     }
 

@@ -1,11 +1,11 @@
-//! Asks a server for the script that identifies its process; `master/restart/script.rs` explains it.
+//! Asks a server for the script that identifies its process; `quorum/admission/identity.rs` explains it.
 
 use super::AdmissionDriver;
 use crate::master::commands::parse;
 use crate::master::restart::script::{self, ScriptEvidence};
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, SCRIPT_KEY, ask, swap, swapped};
-use crate::quorum::RestartPolicy;
+use crate::quorum::{Identity, RestartPolicy};
 use redis::Value;
 
 const UNIDENTIFIED: &str = "a restart is noticed only if it empties the server, since this user may \
@@ -18,12 +18,13 @@ impl AdmissionDriver {
         master: usize,
         mut snapshot: Snapshot,
     ) -> Result<Snapshot, Fault> {
-        let remembered = self.state.borrow().remembered[master];
-        if !snapshot.needs_script() {
+        let membership = self.state.borrow().remembered[master].membership;
+        let stored = snapshot.observation().marker;
+        if !snapshot.identity().needs_script(stored) {
             return Ok(snapshot);
         }
 
-        let script = match self.read_script(master, &snapshot).await {
+        snapshot.script = match self.read_script(master, &snapshot).await {
             Err(fault) if fault.is_unsupported() => {
                 if snapshot.report.run_id.is_none() {
                     snapshot.refusal = snapshot.report.refusal.clone();
@@ -33,8 +34,7 @@ impl AdmissionDriver {
             }
             result => result?,
         };
-        let quarantine = self.engine.core.settings.markers.config().quarantine();
-        snapshot.handle_script(script, remembered, quarantine);
+        snapshot.identify(self.engine.core.settings.markers, membership);
 
         // A user with `INFO` has written the marker. If this fails, the next reading tries again.
         if snapshot.script_to_record().is_some()
@@ -66,7 +66,7 @@ impl AdmissionDriver {
         let read = swap(&[&snapshot.keys[0], &key], &[]);
         let (_, [_, recorded, ..]) = swapped(&engine.query(master, read).await?)?;
         let recorded = Some(recorded).filter(|hash| !hash.is_empty());
-        let known = self.state.borrow().memories[master].script.clone();
+        let known = self.state.borrow().known_ids[master].script.clone();
 
         let has_recorded = self.is_loaded(master, recorded.as_deref()).await?;
         let has_known = match known == recorded {
@@ -81,10 +81,12 @@ impl AdmissionDriver {
         let recorded = recorded.filter(|_| has_recorded == Some(true));
         let mut loaded = recorded.or(known.filter(|_| has_known == Some(true)));
 
-        // A user with `INFO` only renews a record, which shows that others need it.
-        let is_needed = snapshot.report.run_id.is_none() || has_recorded.is_some();
+        let identity = Identity {
+            has_recorded_script: has_recorded,
+            ..snapshot.identity()
+        };
         let may_write = engine.core.settings.admission.policy != RestartPolicy::ReadOnly;
-        if loaded.is_none() && is_needed && may_write {
+        if loaded.is_none() && identity.needs_record() && may_write {
             let reply = engine.query(master, script::load()).await?;
             loaded = parse::bytes(&reply).map(<[u8]>::to_vec);
         }

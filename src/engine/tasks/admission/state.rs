@@ -4,13 +4,12 @@
 
 use super::ledger::EvictableLedger;
 use crate::engine::client::{Link, Voter};
-use crate::engine::shared::LockState;
 use crate::master::restart::repair::admission_of;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, QuarantineCause};
 use crate::quorum::{
-    Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Observation, Order, Reading,
-    RestartPolicy, ServerTime, Verdict, Write,
+    Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Order, Origin, Remembered,
+    RestartPolicy, Verdict, Write,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -29,34 +28,22 @@ pub(in crate::engine::tasks) struct State {
     pub(in crate::engine::tasks) machine: Admission,
     pub(super) editor: MarkerEditor,
     pub(super) masters: Vec<Master>,
-    /// Each master's latest membership. Unlike the rest, it outlives connections.
-    pub(super) remembered: Vec<Option<Marker>>,
-    pub(super) memories: Vec<Memory>,
+    /// Unlike the rest, these two outlive connections.
+    pub(super) remembered: Vec<Remembered>,
+    pub(super) known_ids: Vec<KnownIds>,
     /// Whether the handle judges external locks, which a forbidden reading does not stop.
     pub(super) is_observer: bool,
     /// The marker of an unfinished roll call, during which external locks were cleared.
     pub(super) cleared_roll_call: Option<Marker>,
 }
 
-/// What a handle needs in a roll call, beside the remembered membership.
+/// What a handle asks a master for, to find out whether it is still there.
 #[derive(Clone, Default)]
-pub(super) struct Memory {
-    /// The hash of a script that the process of that membership has loaded.
+pub(super) struct KnownIds {
+    /// The hash of a script that the process of the remembered membership has loaded.
     pub(super) script: Option<Vec<u8>>,
-    /// How many readings have lacked that membership since the keys of held locks were examined.
-    pub(super) unexamined_losses: u64,
-    /// Until when a lock is valid that the master has lost with its marker.
-    pub(super) lost_until: Option<Moment>,
     /// The ID of a ledger that lists all of the handle's locks, for as long as the master has it.
     pub(super) listed_in: Option<String>,
-}
-
-impl Memory {
-    /// Takes the result of an examination that began after this many `losses`.
-    pub(super) fn handle_examined(&mut self, losses: u64, lost: Option<&LockState>) {
-        self.unexamined_losses -= losses;
-        self.lost_until = self.lost_until.max(lost.map(LockState::valid_until));
-    }
 }
 
 #[derive(Clone, Default)]
@@ -79,8 +66,8 @@ impl State {
             machine: Admission::new(config),
             editor,
             masters: vec![Master::default(); config.masters],
-            remembered: vec![None; config.masters],
-            memories: vec![Memory::default(); config.masters],
+            remembered: vec![Remembered::default(); config.masters],
+            known_ids: vec![KnownIds::default(); config.masters],
             is_observer: false,
             cleared_roll_call: None,
         }
@@ -98,46 +85,18 @@ impl State {
         }
     }
 
-    /// The `snapshot` together with what this handle knows of its master.
-    fn observe(&self, master: usize, snapshot: &Snapshot) -> Observation {
+    /// Reports a reading to the machine.
+    fn handle_snapshot(&mut self, master: usize, snapshot: &Snapshot, now: Moment) {
+        self.follow_roll_call(snapshot);
         let mut seen = snapshot.observation();
-        seen.is_known_process =
-            self.remembered[master].map(|before| snapshot.is_process_of(before));
-        seen.has_lost_lock = self.memories[master].lost_until > Some(clock::now());
-        seen
-    }
+        seen.ledger_age = self.masters[master].ledger.as_ref().map(|it| it.age(now));
 
-    /// The marker to report to the machine.
-    ///
-    /// A missing one is judged only after the other masters have answered, and a silent one can
-    /// take until the roll call is over. So a holder reports a restart, which needs no other master.
-    fn interpret(&self, master: usize, seen: &Observation) -> Option<Marker> {
-        let before = self.remembered[master];
-        let is_urgent = seen.has_lost_lock && self.masters.len() > 1;
-        let inherited = || {
-            Some(Marker {
-                run_id: "emptied".parse().ok()?,
-                max_ttl: self.editor.config().max_ttl,
-                ..before.filter(|_| is_urgent)?
-            })
-        };
-        self.editor.interpret(seen, before).or_else(inherited)
-    }
-
-    /// Remembers the membership in `snapshot`, and notes if it has replaced another.
-    fn remember(&mut self, master: usize, snapshot: &Snapshot, seen: &Observation) {
-        let before = self.remembered[master];
-        let membership = self.editor.membership(seen, before);
-        let memory = &mut self.memories[master];
-
-        if before.is_some() && membership.map(admission_of) != before.map(admission_of) {
-            memory.unexamined_losses += 1;
+        let remembered = &mut self.remembered[master];
+        if self.editor.membership(&seen, remembered, now).is_some() {
+            self.known_ids[master].script = snapshot.script.loaded.clone();
         }
-        if membership.is_some() {
-            self.remembered[master] = membership;
-            memory.script.clone_from(&snapshot.script.loaded);
-            memory.lost_until = None;
-        }
+        let reading = self.editor.read(&seen, remembered, now);
+        self.machine.handle_answer(master, &reading);
     }
 
     fn forbids_lineage(&self, master: usize) -> bool {
@@ -150,8 +109,11 @@ impl State {
 
     pub(in crate::engine::tasks) fn readmission(&self, master: usize) -> Option<Arc<str>> {
         let marker = self.machine.admitted(master, Moment::MAX)?;
-        let is_intact = marker.since == ServerTime::ZERO
-            || marker.since == ServerTime::LONG_AGO && self.is_sole_group();
+        let is_intact = match marker.origin() {
+            Origin::New => true,
+            Origin::Vouched => self.is_sole_group(),
+            Origin::RollCall | Origin::Loss => false,
+        };
         (!is_intact).then(|| self.admission(master))?
     }
 
@@ -159,8 +121,7 @@ impl State {
         self.masters.len() == 1 && self.snapshot(0).is_some_and(|snapshot| snapshot.is_group)
     }
 
-    /// Whether the master is waiting to vote, or is a group with records to keep current. A
-    /// read-only client stores nothing, so it would always find a change.
+    /// Whether the master is waiting to vote, or is a group with records to keep current.
     pub(super) fn is_watched(&self, master: usize, now: Moment) -> bool {
         let (Known::Member(from) | Known::Seen(from)) = self.machine.view(master).known else {
             return false;
@@ -168,16 +129,14 @@ impl State {
         let has_records = self
             .snapshot(master)
             .is_some_and(|snapshot| snapshot.keys.len() > 2);
-        (from > now || has_records) && self.editor.config().policy != RestartPolicy::ReadOnly
+        from > now || has_records
     }
 
-    pub(in crate::engine::tasks) fn voter(&self, master: usize) -> Voter {
+    pub(in crate::engine::tasks) fn voter(&self, master: usize, now: Moment) -> Voter {
         let fault = self.fault(master);
         let cause = self.snapshot(master).and_then(|snapshot| snapshot.cause);
         Voter {
-            // Asking at time zero returns a quarantine with its end, which `Voter` compares with
-            // the clock.
-            verdict: match self.machine.verdict(master, Moment::ZERO) {
+            verdict: match self.machine.verdict(master, now) {
                 _ if self.forbids_lineage(master) => Verdict::Away,
                 // The server hides its process, or cannot keep the lineage beside the marker.
                 Verdict::Counts if fault.is_some() => Verdict::Unwatched,
@@ -189,22 +148,8 @@ impl State {
             is_sole_group: self.is_sole_group(),
             is_in_roll_call: matches!(self.machine.view(master).known, Known::Fresh(_)),
             rules_out_roll_call: self.machine.rules_out_roll_call(master),
-            awaits_ledger: false,
+            awaits_ledger: self.machine.awaits_ledger(master, now),
             grant_check: None,
-        }
-    }
-
-    /// As [`voter`](Self::voter), after the roll call of a new ledger.
-    pub(super) fn voter_at(&self, master: usize, now: Moment) -> Voter {
-        let voter = self.voter(master);
-        let verdict = match &self.masters[master].ledger {
-            Some(ledger) => voter.verdict.after_ledger(ledger.complete_at, now),
-            None => voter.verdict,
-        };
-        Voter {
-            awaits_ledger: verdict != voter.verdict,
-            verdict,
-            ..voter
         }
     }
 
@@ -221,18 +166,43 @@ impl State {
 
         let others = (0..self.masters.len()).filter(|other| *other != master);
         let others = others.filter_map(|other| self.snapshot(other).map(Snapshot::observation));
-        let seen = self
-            .editor
-            .corroborate(self.observe(master, snapshot), others);
-        let marker = self.editor.edit(master, order, &seen, &self.remembered)?;
+        let seen = self.editor.corroborate(snapshot.observation(), others);
+        let now = clock::now();
+        let marker = (self.editor).edit(master, order, &seen, &self.remembered, now)?;
 
         let mut new = snapshot.with_marker(marker);
-        let before = self.remembered[master];
-        if self.editor.membership(&seen, before).is_none() {
+        let remembered = &self.remembered[master];
+        if self.editor.membership(&seen, remembered, now).is_none() {
             let quarantine = self.editor.config().quarantine();
-            new.cause = Some(QuarantineCause::of(snapshot, before, quarantine));
+            let cause = QuarantineCause::of(snapshot, remembered.membership, quarantine);
+            new.cause = Some(cause);
         }
         Some(new)
+    }
+
+    /// Takes the first reading of a dry run.
+    pub(in crate::engine::tasks) fn handle_copy(
+        &mut self,
+        master: usize,
+        result: Result<Snapshot, Fault>,
+        now: Moment,
+    ) {
+        let look = Order::new(Write::Look, None, &self.editor.config());
+        let result = result.map(|old| self.edit(master, look, &old).unwrap_or(old));
+        self.handle_result(master, result, now);
+    }
+
+    /// Runs admission to its end. Each order edits the copy of a marker, as if the write had succeeded.
+    pub(in crate::engine::tasks) fn run_on_copies(&mut self, now: Moment) {
+        let masters = 0..self.masters.len();
+        while let Some((master, order)) =
+            (masters.clone()).find_map(|master| Some((master, self.machine.poll(master, now)?)))
+        {
+            let old = self.snapshot(master);
+            if let Some(new) = old.and_then(|old| self.edit(master, order, old)) {
+                self.handle_result(master, Ok(new), now);
+            }
+        }
     }
 
     fn reset(&mut self, master: usize) {
@@ -272,17 +242,7 @@ impl State {
             Ok(snapshot) if snapshot.is_invalid() => {
                 self.machine.handle_invalid_marker(master, invalid)
             }
-            Ok(snapshot) => {
-                self.follow_roll_call(snapshot);
-                let seen = self.observe(master, snapshot);
-                let reading = Reading {
-                    server: seen.server,
-                    marker: self.interpret(master, &seen),
-                    at: now,
-                };
-                self.remember(master, snapshot, &seen);
-                self.machine.handle_answer(master, &reading);
-            }
+            Ok(snapshot) => self.handle_snapshot(master, snapshot, now),
             Err(fault) if fault.kind() == FaultKind::WrongType => {
                 self.machine.handle_invalid_marker(master, invalid)
             }

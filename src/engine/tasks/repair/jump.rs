@@ -11,8 +11,8 @@ use crate::master::restart::repair::{Repaired, admission_of, earlier_floor, reco
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, QuarantineCause, ask, own_time, server_time};
 use crate::quorum::{
-    Fence, Marker, Moment, RestartPolicy, ServerTime, clock_floor, has_clock_gone_back,
-    is_ahead_of_clock,
+    Fence, Marker, Moment, Origin, Remembered, RestartPolicy, ServerTime, clock_floor,
+    has_clock_gone_back, is_ahead_of_clock,
 };
 use crate::sys::clock;
 use futures_util::future::{join_all, try_join_all};
@@ -46,7 +46,7 @@ impl Repairs {
     ) -> Option<Repaired> {
         let settings = &self.engine.core.settings;
         let marker = self.admission.marker(master)?;
-        if !marker.by_roll_call || admission_of(marker) != *admission {
+        if marker.origin() != Origin::RollCall || admission_of(marker) != *admission {
             return None;
         }
 
@@ -163,7 +163,7 @@ impl Repairs {
         let mut marker = seen.marker.filter(is_same).ok_or_else(changed)?;
 
         // With the time zero, clients would skip the repair record, and so miss the floor.
-        if marker.since == ServerTime::ZERO {
+        if marker.origin() == Origin::New {
             marker.since = marker.since.long_before();
         }
 
@@ -197,9 +197,14 @@ impl Repairs {
 
         // A group that is intact, and whose marker already vouches for its locks, keeps that
         // marker.
-        let valid = engine.core.settings.markers.membership(&seen, None);
+        let valid =
+            engine
+                .core
+                .settings
+                .markers
+                .membership(&seen, &Remembered::default(), clock::now());
         let is_intact = valid.is_some_and(|member| {
-            member.since <= ServerTime::LONG_AGO
+            !member.follows_a_loss()
                 || self
                     .handle_records(0, &admission_of(member), &records)
                     .own

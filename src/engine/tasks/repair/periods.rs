@@ -11,7 +11,7 @@ use crate::master::commands::parse;
 use crate::master::commands::period::{as_witness, recorded_since, witness_record};
 use crate::master::commands::scan::{scan, scanned};
 use crate::master::{Fault, PERIOD_PATTERN, WITNESS_KEY, ask, period_record_of};
-use crate::quorum::{Marker, ServerTime, witness_since};
+use crate::quorum::{Marker, Origin, ServerTime, witness_since};
 use crate::sys::clock;
 
 impl Repairs {
@@ -93,7 +93,7 @@ impl Repairs {
     fn marker_after_loss(&self, master: usize) -> Result<Option<Marker>, Fault> {
         self.engine.links().check_voter(master, clock::now())?;
         let marker = self.admission.marker(master);
-        Ok(marker.filter(|marker| marker.since > ServerTime::LONG_AGO))
+        Ok(marker.filter(Marker::follows_a_loss))
     }
 
     fn others_than(&self, master: usize) -> impl Iterator<Item = usize> {
@@ -119,7 +119,7 @@ impl Copier<'_> {
         let source = self.source;
         let get = |key: &Vec<u8>| ask(&[b"GET", key]);
         Ok(match self.repairs.admission.marker(source) {
-            Some(marker) if marker.since > ServerTime::ZERO => {
+            Some(marker) if marker.origin() != Origin::New => {
                 let keys = witness_keys(&engine.core, source);
                 let keys = if engine.core.repairs_one_prefix() {
                     &keys[..]

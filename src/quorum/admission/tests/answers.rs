@@ -56,11 +56,7 @@ fn new_process_on_an_open_connection_counts_as_a_reconnect() {
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
     fixture.settle(NOW);
     fixture.servers[1].0 = facts("other");
-    let reading = Reading {
-        server: fixture.servers[1].0,
-        marker: fixture.servers[1].1,
-        at: NOW,
-    };
+    let reading = reading(fixture.servers[1].0, fixture.servers[1].1, T, NOW);
     fixture.admission.handle_answer(1, &reading);
     assert_eq!(fixture.admission.view(1).known, Known::Unread);
     assert_eq!(fixture.votes(NOW), [0, 2]);
@@ -76,7 +72,7 @@ fn a_write_is_meant_for_the_process_that_was_read() {
     let claim = fixture.admission.poll(0, NOW).unwrap();
     assert_eq!(claim.run_id, "now".parse().ok());
     for marker in [None, Some(member("before", ServerTime::ZERO))] {
-        assert_eq!(claim.result(marker, &facts("other")), marker);
+        assert_eq!(result(&claim, marker, &facts("other")), marker);
     }
     assert!(fixture.admission.poll(0, NOW).is_none(), "asked once");
 }
@@ -116,7 +112,7 @@ fn a_marker_with_another_max_ttl_is_not_changed() {
         Write::Seen,
     ] {
         let order = Order::new(write, None, &config(3, RestartPolicy::Usual));
-        let left = order.result(Some(theirs), &facts("now"));
+        let left = result(&order, Some(theirs), &facts("now"));
         assert_eq!(left, Some(theirs), "{write:?}");
     }
 }

@@ -32,7 +32,7 @@ fn edit(
     remembered: Option<Marker>,
 ) -> Option<(MarkerState, ServerTime)> {
     let order = Order::new(write, None, &editor.config());
-    let marker = editor.edit(0, order, &seen, &[remembered])?;
+    let marker = editor.edit(0, order, &seen, &[knowing(remembered)], NOW)?;
     Some((marker.state, marker.since))
 }
 
@@ -128,28 +128,41 @@ fn a_marker_that_treats_a_known_member_as_new_is_disregarded() {
     let known = Some(member("before", ZERO));
 
     for (seen, counts) in [
-        (stored(Member, "before", ZERO), true),
         (stored(Member, "now", ago(3)), true),
         (stored(Member, "now", ZERO), false),
         (stored(Fresh, "now", ago(3)), false),
         (stored(Seen, "now", ago(3)), false),
     ] {
         let expected = seen.marker.filter(|_| counts);
-        assert_eq!(editor.interpret(&seen, known), expected, "{seen:?}");
+        assert_eq!(
+            accepted(editor, &seen, knowing(known)),
+            expected,
+            "{seen:?}"
+        );
     }
+
+    let inherited = editor.read(&stored(Member, "before", ZERO), &mut knowing(known), NOW);
+    assert_eq!(inherited.marker, MarkerStatus::Inherited);
 }
 
 #[test]
 fn only_a_member_marker_of_the_running_process_and_an_accepted_ttl_is_a_membership() {
     let editor = editor(3, RestartPolicy::Usual);
     let admitted = stored(Member, "now", ZERO);
-    assert_eq!(editor.membership(&admitted, None), admitted.marker);
+    assert_eq!(
+        editor.membership(&admitted, &knowing(None), NOW),
+        admitted.marker
+    );
 
     let mut foreign = admitted;
     foreign.marker.as_mut().unwrap().max_ttl = T * 3;
     let inherited = stored(Member, "before", ZERO);
     for seen in [foreign, inherited, stored(Fresh, "now", ZERO)] {
-        assert_eq!(editor.membership(&seen, None), None, "{seen:?}");
+        assert_eq!(
+            editor.membership(&seen, &knowing(None), NOW),
+            None,
+            "{seen:?}"
+        );
     }
 }
 
@@ -165,8 +178,13 @@ fn while_the_max_ttl_changes_the_longer_one_counts_and_the_stored_one_stays() {
             ..member("before", ZERO)
         };
         let seen = |ttl: Option<_>| Observation::new(facts("now"), ttl.map(marker));
-        for (ttl, read) in [(T, longer), (next, longer), (T * 3, T * 3)] {
-            assert_eq!(editor.interpret(&seen(Some(ttl)), None), Some(marker(read)));
+        for (ttl, status) in [
+            (T, MarkerStatus::Own(marker(longer))),
+            (next, MarkerStatus::Own(marker(longer))),
+            (T * 3, MarkerStatus::OtherTtl(marker(T * 3))),
+        ] {
+            let seen = Observation::new(facts("before"), Some(marker(ttl)));
+            assert_eq!(editor.read(&seen, &mut knowing(None), NOW).marker, status);
         }
 
         // Without an accepted value of its own, a master gets the next one once any other has it.
@@ -178,8 +196,8 @@ fn while_the_max_ttl_changes_the_longer_one_counts_and_the_stored_one_stays() {
             (Some(T * 3), [T, T], T),
         ] {
             let order = Order::new(AdmitByHand, None, &editor.config());
-            let remembered = [None, Some(marker(others[0])), Some(marker(others[1]))];
-            let written = editor.edit(0, order, &seen(own), &remembered).unwrap();
+            let remembered = [None, Some(marker(others[0])), Some(marker(others[1]))].map(knowing);
+            let written = editor.edit(0, order, &seen(own), &remembered, NOW).unwrap();
             assert_eq!(written.max_ttl, expected, "{own:?}, {others:?}");
         }
     }

@@ -44,7 +44,7 @@ fn a_new_marker_gets_the_old_max_ttl_only_if_the_change_was_certainly_not_made()
         ("no master has it",             &[empty, stale(T), empty],       None,      Some(T)),
     ];
     for (case, answered, remembered, expected) in cases {
-        let agreed = editor(Some(NEXT)).agreed_max_ttl(answered, &[remembered]);
+        let agreed = editor(Some(NEXT)).agreed_max_ttl(answered, &[knowing(remembered)]);
         assert_eq!(agreed, expected, "{case}");
     }
 

@@ -1,29 +1,23 @@
-//! What a roll call writes, and who objects to it.
+//! What a roll call writes, and who waits for it.
 
 use super::*;
-use crate::quorum::admission::editor::GroupEvidence;
 
-const NEW_GROUP: GroupEvidence = GroupEvidence {
-    may_be_new: true,
-    link_age: None,
-};
-
-fn editor(policy: RestartPolicy) -> MarkerEditor {
+pub(super) fn editor(policy: RestartPolicy) -> MarkerEditor {
     MarkerEditor::new(config(1, policy), None)
 }
 
-fn ago(span: Duration) -> ServerTime {
+pub(super) fn ago(span: Duration) -> ServerTime {
     facts("now").time.minus(span)
 }
 
-fn claimed(since: ServerTime) -> Marker {
+pub(super) fn claimed(since: ServerTime) -> Marker {
     Marker {
         state: MarkerState::Fresh,
         ..member("now", since)
     }
 }
 
-fn called(since: ServerTime) -> Marker {
+pub(super) fn called(since: ServerTime) -> Marker {
     Marker {
         by_roll_call: true,
         ..member("now", since)
@@ -33,7 +27,7 @@ fn called(since: ServerTime) -> Marker {
 fn edit(write: Write, seen: Observation, remembered: Option<Marker>) -> Option<Marker> {
     let editor = editor(RestartPolicy::Usual);
     let order = Order::new(write, None, &editor.config());
-    editor.edit(0, order, &seen, &[remembered])
+    editor.edit(0, order, &seen, &[knowing(remembered)], NOW)
 }
 
 #[test]
@@ -114,40 +108,6 @@ fn a_declaration_that_a_master_is_new_changes_nothing_but_its_first_claim() {
     }
 }
 
-/// It may have had its key on another master, and never have seen this one vote.
-#[test]
-fn a_lost_lock_is_quarantined_from_now_whatever_the_uptime() {
-    let seen = Observation {
-        has_lost_lock: true,
-        never_deleted: true,
-        ..Observation::new(facts("now"), None)
-    };
-    let expected = member("now", ago(Duration::ZERO));
-    assert_eq!(edit(Write::Claim, seen, None), Some(expected));
-}
-
-/// A client without the roll call writes the time zero on any server that looks new.
-#[test]
-fn a_marker_with_another_run_id_continues_an_admission_only_if_it_completes_a_hidden_one() {
-    let editor = editor(RestartPolicy::Usual).watchful(true);
-    let stored = Some(member("now", ServerTime::ZERO));
-
-    for (run_id, is_known_process, continues) in [
-        ("-", true, true),
-        ("-", false, false),
-        ("before", true, false),
-        ("before", false, false),
-    ] {
-        let seen = Observation {
-            is_known_process: Some(is_known_process),
-            ..Observation::new(facts("now"), stored)
-        };
-        let interpreted = editor.interpret(&seen, Some(member(run_id, ServerTime::ZERO)));
-        let case = format!("{run_id} {is_known_process}");
-        assert_eq!(interpreted.is_some(), continues, "{case}");
-    }
-}
-
 /// External locks are granted during that roll call, so the restart may have lost some.
 #[test]
 fn the_roll_call_of_the_only_masters_previous_process_shows_a_restart() {
@@ -157,69 +117,9 @@ fn the_roll_call_of_the_only_masters_previous_process_shows_a_restart() {
     };
     let seen = Observation::new(facts("now"), Some(stored));
 
-    for (masters, state) in [(1, MarkerState::Member), (3, MarkerState::Fresh)] {
+    for (masters, status) in [(1, MarkerStatus::Inherited), (3, MarkerStatus::Missing)] {
         let editor: MarkerEditor = MarkerEditor::new(config(masters, RestartPolicy::Usual), None);
-        assert_eq!(
-            editor.interpret(&seen, None),
-            Some(Marker { state, ..stored })
-        );
-    }
-}
-
-#[test]
-fn a_client_objects_only_with_a_reason_but_then_also_late() {
-    let usual = editor(RestartPolicy::Usual);
-    let intact = member("now", ServerTime::ZERO);
-    let plain = Observation::new(facts("now"), None);
-    let with = |change: fn(&mut Observation)| {
-        let mut seen = plain;
-        change(&mut seen);
-        seen
-    };
-
-    #[rustfmt::skip]
-    let cases = [
-        ("an idle client",          usual, plain, intact, false),
-        ("an earlier roll call",    usual, plain, called(ago(QUARANTINE * 2)), false),
-        ("a past quarantine",       usual, plain, member("now", ago(QUARANTINE * 2)), false),
-        ("its script has survived", usual, with(|it| it.is_known_process = Some(true)), member("-", ServerTime::ZERO), false),
-        ("a lost lock",             usual, with(|it| it.has_lost_lock = true), intact, true),
-        ("another process",         usual, plain, member("before", ServerTime::ZERO), true),
-        ("its script is gone",      usual, with(|it| it.is_known_process = Some(false)), intact, true),
-        ("replication",             usual, with(|it| it.replicated = true), intact, true),
-        ("a group",                 usual, with(|it| it.group = Some(NEW_GROUP)), intact, true),
-        ("a running quarantine",    usual, plain, member("now", ago(T)), true),
-        ("a watchful client",       usual.watchful(true), plain, intact, true),
-        ("a strict client",         editor(RestartPolicy::Strict), plain, intact, true),
-    ];
-    for (case, editor, seen, before, objects) in cases {
-        let now = ago(Duration::ZERO);
-        let storing = |marker| Observation { marker, ..seen };
-        let claim = Order::new(Write::Claim, None, &editor.config());
-        let expected = if objects {
-            member("now", now)
-        } else {
-            claimed(now)
-        };
-        assert_eq!(
-            editor.edit(0, claim, &seen, &[Some(before)]),
-            Some(expected),
-            "{case}"
-        );
-
-        for marker in [claimed(now), called(ago(QUARANTINE))] {
-            let interpreted = editor.interpret(&storing(Some(marker)), Some(before));
-            assert_eq!(interpreted.is_none(), objects, "{case}: {marker}");
-        }
-
-        // Neither another client's objection nor an operator's admission is replaced.
-        for marker in [member("now", now), member("now", ago(QUARANTINE))].map(Some) {
-            assert_eq!(
-                editor.interpret(&storing(marker), Some(before)),
-                marker,
-                "{case}"
-            );
-        }
+        assert_eq!(editor.read(&seen, &mut knowing(None), NOW).marker, status);
     }
 }
 

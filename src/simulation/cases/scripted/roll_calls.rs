@@ -10,8 +10,8 @@ use crate::simulation::cases::races::{idle, passes_with};
 use crate::simulation::checks;
 use crate::simulation::history::Request;
 use crate::simulation::plan::{
-    Direction, Fault, Job, Kind, LONG_TTL, Link, Millis, Plan, ROLL_CALL, SHORT_HOLD, TIMEOUT,
-    Threads,
+    Data, Direction, Fault, Job, Kind, LONG_TTL, Link, Millis, Plan, ROLL_CALL, SHORT_HOLD,
+    TIMEOUT, Threads,
 };
 use crate::simulation::time::{now, sleep, span, unless};
 use crate::simulation::world::World;
@@ -148,6 +148,27 @@ fn a_late_objection_starts_the_quarantine() {
         let (began, validity) = (now(), guard.remaining());
         drop(acquire(&rival, "a").await);
         assert!(!validity.is_zero() && span(now() - began) >= validity);
+    });
+}
+
+#[test]
+fn a_client_that_is_thawed_after_all_locks_have_expired_does_not_object() {
+    passes_everywhere(async |world| {
+        let (redlock, guard) = holder(world).await;
+        guard.release().await.unwrap();
+        sleep(MOMENT).await;
+
+        let frozen_for = LONG_TTL + 3 * ROLL_CALL;
+        inject(world, Kind::Pause(0, Threads::All), frozen_for);
+        sleep(1).await;
+        strike_all(world, |master| Kind::Restart(master, Data::Empty)).await;
+        drop(acquire(&newcomer(world), "b").await);
+        until_all(world, |marker| marker.by_roll_call).await;
+        let admitted = world.marker(0);
+
+        sleep(frozen_for).await;
+        super::until_all_vote(world, &redlock).await;
+        assert_eq!(world.marker(0), admitted);
     });
 }
 

@@ -23,7 +23,7 @@ macro_rules! without {
     )* };
 }
 
-pub(super) use without;
+pub(in super::super) use without;
 
 without! {
     /// A *seen* marker counts only after it has been rewritten as *member*.
@@ -36,12 +36,10 @@ without! {
     WithoutPromotion: PROMOTED_IS_YOUNG;
 }
 
-/// [`ONE_RESTART`], limited to the given kinds of restart, and to clients of the first release,
-/// which remember no earlier markers.
+/// [`ONE_RESTART`], limited to the given kinds of restart.
 const fn with(restarts: &'static [Restart]) -> Bounds {
     Bounds {
         restarts,
-        clients: [super::Version::FirstRelease; 2],
         ..ONE_RESTART
     }
 }
@@ -71,18 +69,18 @@ fn an_old_reading_of_one_master_is_enough_for_two_holders() {
             "1 sends claim to B",
             "1 sends claim to C",
             "1 sends commit to A",
-            "2 connects to A",
             "2 connects to B",
-            "2 sends commit to B",
-            "2's SET reaches A",
-            "2's SET reaches B",
-            "A restarts: Empty",
-            "1 connects to A",
-            "1 sends claim to A",
-            "1 sends commit to A",
-            "1 sends commit to C",
+            "1 sends commit to B",
             "1's SET reaches A",
-            "1's SET reaches C",
+            "1's SET reaches B",
+            "2 connects to C",
+            "A restarts: Empty",
+            "2 connects to A",
+            "2 sends claim to A",
+            "2 sends commit to A",
+            "2 sends commit to C",
+            "2's SET reaches A",
+            "2's SET reaches C",
         ],
     );
 }
@@ -136,15 +134,14 @@ fn a_promoted_replica_is_younger_than_its_process() {
             "1 sends claim to C",
             "1 sends commit to A",
             "1 sends commit to B",
+            "1 sends commit to C",
             "1's SET reaches A",
             "1's SET reaches B",
             "2 connects to C",
             "A restarts: Promoted",
             "2 connects to A",
             "2 reads C",
-            "2 sends seen to A",
-            "2 sends seen to A",
-            "2 sends commit to C",
+            "2 sends quarantine to A",
             "2's SET reaches A",
             "2's SET reaches C",
         ],

@@ -61,8 +61,8 @@ pub(super) fn quarantine_respected<R: Rules>(world: &State<R>, bounds: &Bounds) 
     })
 }
 
-/// Whatever was lost, a client that knew a master before does not count it within T of the loss.
-pub(super) fn witness_waits<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
+/// Whatever was lost, the first client, which knew the masters, does not count it within T of the loss.
+pub(super) fn first_client_waits<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..bounds.reachable).all(|m| {
         world.servers[m].forgot.is_none()
             || world.clients[0].machine.verdict(m, CLIENT_NOW) != Verdict::Counts

@@ -5,7 +5,7 @@
 //! master restarts, client crashes and ticks.
 //!
 //! Here no holder objects to a roll call, so at most one master may lose its data within T.
-//! `roll_call.rs` has running holders, and no such limit.
+//! `roll_call.rs` has running holders, and no such limit. No objection expires; `sole` checks that.
 //!
 //! Each claim must hold under all rules, and fail when a rule is removed. The ignored test has
 //! wider bounds, and needs minutes and some gigabytes; `QUORUMLOCK_SEARCH=unbounded` lifts its
@@ -24,6 +24,8 @@ mod pack;
 mod roll_call;
 mod version;
 mod world;
+
+pub(super) use ablations::without;
 
 use claims::{back_after_t, one_holder, quarantine_respected, usable_after_roll_call};
 use model::{Bounds, Found, Premise, UNLIMITED, search};

@@ -295,8 +295,7 @@ fn perform<R: Rules>(
 }
 
 fn apply<R: Rules>(world: &mut State<R>, c: usize, m: usize, coverage: &mut Coverage) {
-    let attempt = world.clients[c].attempt;
-    let knows_of_loss = attempt.is_some_and(|attempt| attempt.found_lost.contains(m));
+    let knows_of_loss = world.clients[c].remembered[m].has_lost_lock(CLIENT_NOW);
     let before = world.servers[m];
     coverage.claim_raced |= world.apply(c, m);
 

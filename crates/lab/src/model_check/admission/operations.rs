@@ -1,19 +1,18 @@
-//! Failovers, flushes, witnesses, mixed versions and changes of the maximum TTL.
+//! Failovers, flushes, clients that remember a master, and changes of the maximum TTL.
 //!
-//! A *witness* is a client that saw a master's marker before the master lost it. `left` holds the
-//! budgets of master restarts, client crashes and ticks.
+//! `left` holds the budgets of master restarts, client crashes and ticks.
 
 use super::ablations::without;
-use super::claims::{not_poisoned, one_holder, votes_after_uptime, witness_waits};
+use super::claims::{first_client_waits, not_poisoned, one_holder, votes_after_uptime};
 use super::model::{Bounds, Invariant, Premise, search};
-use super::version::Version::{Changing, Current, FirstRelease, Misconfigured};
+use super::version::Version::{Changing, Current, Misconfigured};
 use super::world::Restart;
-use super::{ALL, DEPLOYED, ONE_RESTART, TWO_RESTARTS, assert_upheld};
+use super::{DEPLOYED, TWO_RESTARTS, assert_upheld};
+use crate::ablation::NoLineage;
 use quorumlock::quorum::{Full, Rules};
 
 without! {
-    NoLineage: LINEAGE;
-    NoWitness: WITNESS;
+    Forgetful: REMEMBERS_MEMBERS;
     AnyTtl: AGREED_TTL;
     TrustsUptime: FLUSHED_IS_YOUNG;
     IgnoresOtherKeys: REPLACED_IS_YOUNG;
@@ -70,17 +69,19 @@ fn a_lock_on_another_master_exposes_a_replaced_server() {
 }
 
 #[test]
-fn a_witness_waits_even_if_all_masters_are_emptied() {
+fn a_client_that_knew_the_masters_waits_even_if_all_masters_are_emptied() {
     let bounds = Bounds {
         // The first client stays connected.
         start: &DEPLOYED[..DEPLOYED.len() - 1],
-        clients: [Current, FirstRelease],
-        left: [3, 0, 0],
+        // The claim is about that one, so the search must not take the two for interchangeable.
+        clients: [Current, Changing],
+        left: [1, 0, 1],
+        restarts_of_all: &[Restart::Empty],
         locks: false,
         premise: Premise::Anything,
-        ..after(&[Restart::Empty])
+        ..after(&[])
     };
-    is_needed::<NoWitness>(&bounds, witness_waits, witness_waits);
+    is_needed::<Forgetful>(&bounds, first_client_waits, first_client_waits);
 }
 
 #[test]
@@ -99,25 +100,8 @@ fn a_misconfigured_client_writes_no_marker() {
 #[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn the_quarantine_covers_both_ttls_during_a_change() {
     let bounds = Bounds {
-        clients: [FirstRelease, Changing],
+        clients: [Current, Changing],
         ..after(&[Restart::Empty])
     };
     is_needed::<ShortQuarantine>(&bounds, one_holder, one_holder);
-}
-
-/// Without `AGREED_TTL`, a client of the first release is modelled exactly.
-#[test]
-#[cfg_attr(debug_assertions, ignore = "long: simulations")]
-fn released_and_current_clients_exclude_each_other() {
-    for bounds in [ONE_RESTART, after(ALL)] {
-        let found = search::<AnyTtl>(
-            &Bounds {
-                clients: [Current, FirstRelease],
-                ..bounds
-            },
-            one_holder,
-        );
-        assert_upheld("mixed versions", &found);
-        assert!(found.coverage.contended && found.coverage.forgot_while_held);
-    }
 }

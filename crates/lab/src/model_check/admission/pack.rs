@@ -98,6 +98,7 @@ fn marker(marker: Option<Marker>) -> u64 {
 fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
     let client = &world.clients[c];
     let view = client.machine.view(m);
+    let remembered = client.remembered[m];
 
     // `current` only matters while some master's marker may be missing. A commit can reveal that.
     let may_be_missing = |other| {
@@ -109,7 +110,7 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
     };
     let has = |set: fn(Attempt) -> Members| client.attempt.is_some_and(|it| set(it).contains(m));
 
-    let mut packed = state_of(view) << 5 | marker(client.witnessed[m]);
+    let mut packed = state_of(view) << 5 | marker(remembered.membership);
     for flag in [
         view.current && (0..MASTERS).any(may_be_missing),
         client.keys_seen.contains(m),
@@ -117,8 +118,8 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
         has(|attempt| attempt.pending),
         has(|attempt| attempt.granted),
         has(|attempt| attempt.lost),
-        has(|attempt| attempt.unexamined),
-        has(|attempt| attempt.found_lost),
+        remembered.unexamined_losses > 0,
+        remembered.lost_until.is_some(),
     ] {
         packed = packed << 1 | u64::from(flag);
     }

@@ -134,17 +134,17 @@ fn a_roll_call_that_takes_no_time_gives_two_holders() {
         &search::<Full>(&bounds, one_holder),
         &[
             "all restart: Flushed",
-            "1 checks A",
+            "1's SET reaches C",
+            "1 reads A",
             "1 reads B",
-            "1 reads C",
+            "1 sends claim to A",
             "1 sends claim to B",
-            "1 sends claim to C",
+            "2 connects to A",
             "2 connects to B",
-            "2 connects to C",
+            "2 sends commit to A",
             "2 sends commit to B",
-            "2 sends commit to C",
+            "2's SET reaches A",
             "2's SET reaches B",
-            "2's SET reaches C",
         ],
     );
 }
@@ -178,7 +178,7 @@ fn a_holder_that_does_not_object_gets_a_rival() {
 #[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_client_that_does_not_check_its_grants_becomes_a_second_holder() {
     let bounds = Bounds {
-        clients: [Version::Current, Version::FirstRelease],
+        clients: [Version::Current, Version::Unchecked],
         ..held(Holders::Running)
     };
     breaks(

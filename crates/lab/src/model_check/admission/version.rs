@@ -1,11 +1,7 @@
 //! The kinds of client that can share the masters, and their common settings.
 
 use super::world::{MASTERS, MAX_TTL};
-use quorumlock::quorum::{
-    Admission, AdmissionConfig, Drift, Marker, MarkerEditor, Observation, Order, RestartPolicy,
-    Rules, ServerTime,
-};
-use std::time::Duration;
+use quorumlock::quorum::{Admission, AdmissionConfig, Drift, MarkerEditor, RestartPolicy, Rules};
 
 /// What all clients of one search have in common.
 #[derive(Clone, Copy, Debug)]
@@ -30,13 +26,11 @@ pub(super) enum Holders {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Version {
     Current,
-    /// The first release, which trusts the marker alone, reads it only on a connect, and holds no
-    /// roll call. Unlike that release, it leaves a master unmarked until it reaches a quorum, unless
-    /// the rules disable `AGREED_TTL`.
-    FirstRelease,
-    /// A current client with half the deployment's maximum TTL.
+    /// It does not read the marker after its grants.
+    Unchecked,
+    /// It has half the deployment's maximum TTL.
     Misconfigured,
-    /// A current client that is prepared for halving the maximum TTL.
+    /// It is prepared for halving the maximum TTL.
     Changing,
 }
 
@@ -53,8 +47,7 @@ impl Version {
         let mut next_max_ttl = None;
 
         match self {
-            Self::Current => {}
-            Self::FirstRelease => config.roll_call = Duration::ZERO,
+            Self::Current | Self::Unchecked => {}
             Self::Misconfigured => config.max_ttl = MAX_TTL / 2,
             Self::Changing => next_max_ttl = Some(MAX_TTL / 2),
         }
@@ -63,34 +56,5 @@ impl Version {
 
     pub(super) fn machine<R: Rules>(self, settings: Settings) -> Admission<R> {
         Admission::new(self.editor::<R>(settings).config())
-    }
-
-    /// Applies `order` to `seen`, and returns the marker to pass to the client's machine.
-    pub(super) fn apply<R: Rules>(
-        self,
-        settings: Settings,
-        master: usize,
-        order: Order,
-        seen: &mut Observation,
-        witnessed: &[Option<Marker>],
-    ) -> Option<Marker> {
-        if self == Self::FirstRelease {
-            let stored = seen.marker;
-            seen.marker = order.result_under::<R>(stored, &seen.server);
-
-            // Its commit says that the master has never lost data.
-            if seen.marker != stored
-                && let Some(marker) = seen.marker.as_mut().filter(|marker| marker.by_roll_call)
-            {
-                (marker.since, marker.by_roll_call) = (ServerTime::ZERO, false);
-            }
-            return seen.marker;
-        }
-
-        let editor = self.editor::<R>(settings);
-        if let Some(marker) = editor.edit(master, order, seen, witnessed) {
-            (seen.marker, seen.lineage_changed) = (Some(marker), false);
-        }
-        editor.interpret(seen, witnessed[master])
     }
 }

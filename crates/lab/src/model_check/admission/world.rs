@@ -7,8 +7,8 @@
 //! are separate steps that interleave freely. A crash replaces a client with a new one. Not modelled:
 //! releases (clients crash instead), extensions (quarantine does not block them) and clock steps.
 //!
-//! The library's `MarkerEditor` decides who objects to a roll call. The evidence for it is gathered
-//! as in `engine/tasks/admission/holds.rs`, which the model reimplements.
+//! The library's `Remembered` and `MarkerEditor` decide when a holder looks for its keys, and who
+//! objects to a roll call.
 //!
 //! Invariants:
 //! 1. The current time is always [`NOW`] and [`CLIENT_NOW`]. A tick shifts timestamps back instead,
@@ -18,7 +18,7 @@
 
 use super::version::{Holders, Settings, Version};
 use quorumlock::quorum::{
-    Admission, Known, Marker, MarkerState, Members, Moment, Observation, Order, Reading, Rules,
+    Admission, Known, Marker, MarkerState, Members, Moment, Observation, Order, Remembered, Rules,
     RunId, ServerFacts, ServerTime, Write,
 };
 use std::fmt;
@@ -185,10 +185,6 @@ pub(super) struct Attempt {
     pub(super) granted: Members,
     /// The granting masters that have lost its key. The client learns this only by a check.
     pub(super) lost: Members,
-    /// The masters whose membership has ended since the client last looked for its key there.
-    pub(super) unexamined: Members,
-    /// The masters that it has checked and found a key gone, until it accepts their next membership.
-    pub(super) found_lost: Members,
 }
 
 #[derive(Clone, Debug)]
@@ -200,8 +196,7 @@ pub(super) struct Client<R: Rules> {
     pub(super) attempt: Option<Attempt>,
     pub(super) version: Version,
     settings: Settings,
-    /// The latest *member* marker that the client has seen on each master.
-    pub(super) witnessed: [Option<Marker>; MASTERS],
+    pub(super) remembered: [Remembered; MASTERS],
     /// The masters whose latest reading showed a lock.
     pub(super) keys_seen: Members,
     /// The masters whose marker has changed since the client read it.
@@ -219,7 +214,7 @@ impl<R: Rules> Client<R> {
             version,
             settings,
             outdated: Members::NONE,
-            witnessed: [None; MASTERS],
+            remembered: Default::default(),
             keys_seen: Members::NONE,
             machine: Rc::new(version.machine(settings)),
             sent: [None; MASTERS],
@@ -247,14 +242,14 @@ impl<R: Rules> Client<R> {
     }
 
     fn checks_holds(&self) -> bool {
-        self.settings.holders != Holders::Silent && self.version != Version::FirstRelease
+        self.settings.holders != Holders::Silent && self.version != Version::Unchecked
     }
 
     /// Whether a check of this master would have any effect.
     pub(super) fn has_due_check(&self, m: usize) -> bool {
         let is_connected = self.machine.view(m).known != Known::Away;
-        let is_unexamined = self.attempt.is_some_and(|it| it.unexamined.contains(m));
-        self.holds() && is_connected && (is_unexamined || self.finds_another_marker(m))
+        let must_examine = self.remembered[m].must_examine(self.finds_another_marker(m));
+        self.holds() && is_connected && must_examine
     }
 
     /// Whether a comparison with its latest reading fails.
@@ -263,24 +258,25 @@ impl<R: Rules> Client<R> {
         has_reading && self.outdated.contains(m)
     }
 
-    /// Remembers the membership in `seen`, and notes if it has replaced another.
-    fn remember(&mut self, m: usize, seen: &Observation) {
-        let before = self.witnessed[m];
+    fn handle_reading(&mut self, m: usize, seen: &Observation) {
         let editor = self.version.editor::<R>(self.settings);
-        let membership = editor.membership(seen, before);
-        self.witnessed[m] = membership.or(before).map(normalized);
+        let remembered = &mut self.remembered[m];
+        let before = *remembered;
+        let reading = editor.read(seen, remembered, CLIENT_NOW);
+        remembered.membership = remembered.membership.map(normalized);
 
-        let Some(attempt) = &mut self.attempt else {
-            return;
-        };
-        if before.is_some() && (membership.is_none() || self.outdated.contains(m)) {
-            attempt.unexamined.insert(m);
+        // The editor cannot tell all markers apart here (invariant 2).
+        let is_replaced = before.membership.is_some() && self.outdated.contains(m);
+        remembered.unexamined_losses += u64::from(is_replaced);
+        if let Some(attempt) = &mut self.attempt
+            && remembered.unexamined_losses > before.unexamined_losses
+        {
             // Its SET would be compared with the earlier marker.
             attempt.pending.remove(m);
         }
-        if membership.is_some() {
-            attempt.found_lost.remove(m);
-        }
+
+        self.outdated.remove(m);
+        Rc::make_mut(&mut self.machine).handle_answer(m, &reading);
     }
 
     fn handle_restart(&mut self, m: usize, how: Restart) {
@@ -302,15 +298,18 @@ impl<R: Rules> Client<R> {
             attempt.pending.remove(m);
         }
         if how != Restart::FailedBack {
-            self.witnessed[m] = self.witnessed[m].map(of_earlier_process);
+            let membership = &mut self.remembered[m].membership;
+            *membership = membership.map(of_earlier_process);
         }
     }
 
     /// Clears [`outdated`](Self::outdated) where no later step depends on it.
     fn forget_unused_changes(&mut self) {
         let is_used = |m: &usize| match self.attempt {
-            _ if self.version == Version::FirstRelease => false,
-            Some(attempt) => attempt.pending.contains(*m) || self.witnessed[*m].is_some(),
+            _ if self.version == Version::Unchecked => false,
+            Some(attempt) => {
+                attempt.pending.contains(*m) || self.remembered[*m].membership.is_some()
+            }
             None => matches!(self.machine.view(*m).known, Known::Member(_)),
         };
         self.outdated = self.outdated.iter().filter(is_used).collect();
@@ -425,42 +424,27 @@ impl<R: Rules> State<R> {
     fn answer(&mut self, c: usize, m: usize, order: &Order) {
         let mut seen = self.observe(c, m);
         let client = &self.clients[c];
-        let marker =
-            (client.version).apply::<R>(client.settings, m, *order, &mut seen, &client.witnessed);
-
-        let server = &mut self.servers[m];
-        server.lineage_changed = seen.lineage_changed;
-        if seen.marker != server.marker {
-            server.marker = seen.marker.map(normalized);
+        let editor = client.version.editor::<R>(client.settings);
+        if let Some(marker) = editor.edit(m, *order, &seen, &client.remembered, CLIENT_NOW) {
+            (seen.marker, seen.lineage_changed) = (Some(normalized(marker)), false);
+            let server = &mut self.servers[m];
+            (server.marker, server.lineage_changed) = (seen.marker, false);
             for client in &mut self.clients {
                 client.outdated.insert(m);
             }
         }
-
-        let client = &mut self.clients[c];
-        if client.version != Version::FirstRelease {
-            client.remember(m, &seen);
-        }
-        client.outdated.remove(m);
-
-        let reading = Reading {
-            server: seen.server,
-            marker,
-            at: CLIENT_NOW,
-        };
-        Rc::make_mut(&mut client.machine).handle_answer(m, &reading);
+        self.clients[c].handle_reading(m, &seen);
     }
 
     /// What the master reports, together with what the client knows.
     fn observe(&mut self, c: usize, m: usize) -> Observation {
         let client = &mut self.clients[c];
         let mut seen = self.servers[m].observation();
-        seen.has_lost_lock = client.attempt.is_some_and(|it| it.found_lost.contains(m));
         client.keys_seen.remove(m);
 
         // Other masters' keys matter only after a `Replaced` restart, which makes the uptime
         // misleading. Ignoring them otherwise keeps the state space small.
-        if self.replaced && client.version != Version::FirstRelease {
+        if self.replaced {
             let other = |other| {
                 let mut other_seen = seen;
                 other_seen.has_expiring_keys = client.keys_seen.contains(other);
@@ -480,14 +464,13 @@ impl<R: Rules> State<R> {
     pub(super) fn check(&mut self, c: usize, m: usize) {
         let client = &mut self.clients[c];
         let has_changed = client.finds_another_marker(m);
-        let attempt = client.attempt.as_mut().expect("a holder");
+        let attempt = client.attempt.expect("a holder");
         let is_connected = |other| client.machine.view(other).known != Known::Away;
         let is_lost = attempt.lost.iter().any(is_connected);
 
-        attempt.unexamined.remove(m);
-        if is_lost {
-            attempt.found_lost.insert(m);
-        }
+        // The client is replaced when its lock ends.
+        let remembered = &mut client.remembered[m];
+        remembered.handle_examined(remembered.unexamined_losses, is_lost.then_some(Moment::MAX));
         if has_changed || is_lost {
             self.connect(c, m);
         }
@@ -520,7 +503,7 @@ impl<R: Rules> State<R> {
         if !client.checks_holds() {
             // It takes no further admission steps, so it needs no state for them.
             client.machine = Rc::new(client.version.machine(client.settings));
-            client.witnessed = [None; MASTERS];
+            client.remembered = Default::default();
             client.keys_seen = Members::NONE;
             client.sent = [None; MASTERS];
         }
@@ -530,8 +513,6 @@ impl<R: Rules> State<R> {
             pending: votes,
             granted: Members::NONE,
             lost: Members::NONE,
-            unexamined: Members::NONE,
-            found_lost: Members::NONE,
         });
         attempt.pending.remove(m);
         let lock = &mut self.servers[m].lock;
@@ -554,10 +535,11 @@ impl<R: Rules> State<R> {
             client.forget_unused_changes();
 
             // Looking for its keys can tell it nothing if it knows of the loss, or none is possible.
-            if let Some(attempt) = &mut client.attempt {
-                let may_be_lost = !attempt.lost.is_empty() || self.left[RESTARTS] > 0;
-                let is_open = |m: &usize| may_be_lost && !attempt.found_lost.contains(*m);
-                attempt.unexamined = attempt.unexamined.iter().filter(is_open).collect();
+            let may_be_lost = |it: Attempt| !it.lost.is_empty() || self.left[RESTARTS] > 0;
+            for remembered in &mut client.remembered {
+                let is_open =
+                    client.attempt.is_some_and(may_be_lost) && remembered.lost_until.is_none();
+                remembered.unexamined_losses = remembered.unexamined_losses.min(is_open.into());
             }
         }
     }
@@ -600,7 +582,9 @@ impl<R: Rules> State<R> {
 
         for client in &mut self.clients {
             client.machine = Rc::new(client.machine.rebased(TICK));
-            client.witnessed = client.witnessed.map(|marker| marker.map(aged));
+            for remembered in &mut client.remembered {
+                remembered.membership = remembered.membership.map(aged);
+            }
             if let Some(attempt) = &mut client.attempt {
                 attempt.age += 1;
                 if attempt.age == T {
@@ -627,12 +611,12 @@ fn aged(mut marker: Marker) -> Marker {
     normalized(marker)
 }
 
-/// Merges the timestamps that have the same effect: those of all roll calls, and all others older
-/// than T.
+/// Merges the timestamps that have the same effect: all that are older than T, and those of all roll
+/// calls, which count as recent.
 fn normalized(mut marker: Marker) -> Marker {
     let expired = ServerTime::LONG_AGO..=NOW.minus(TICK * u32::from(T));
     if marker.by_roll_call {
-        marker.since = ServerTime::LONG_AGO.plus(TICK);
+        marker.since = NOW.minus(MAX_TTL);
     } else if expired.contains(&marker.since) {
         marker.since = ServerTime::LONG_AGO;
     }

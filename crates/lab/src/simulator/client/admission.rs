@@ -14,7 +14,7 @@ use crate::rules::Rules;
 use crate::time::Time;
 use quorumlock::quorum::{
     self, Admission, CleanupQueue, Drift, Known, Marker, MarkerEditor, Moment, Observation,
-    Reading, RestartPolicy, ServerTime, Verdict,
+    Remembered, RestartPolicy, ServerTime, Verdict,
 };
 use std::time::Duration;
 
@@ -53,6 +53,7 @@ impl<R: Rules> Client<R> {
         let is_fresh = matches!(admission.view(slot).known, Known::Fresh(_));
         let eligibility = match admission.verdict(slot, now) {
             Verdict::Counts | Verdict::Unwatched => Eligibility::MayVote,
+            Verdict::Undecided { until: Some(end) } if end <= now => Eligibility::Undecided,
             Verdict::Undecided { until: Some(end) } if is_fresh => {
                 Eligibility::InRollCallUntil(self.clock.when(end.as_nanos()))
             }
@@ -77,11 +78,12 @@ impl<R: Rules> Client<R> {
 pub(super) struct Masters<R: Rules> {
     admission: Admission<R::Admission>,
     editor: MarkerEditor<R::Admission>,
-    /// Each master's latest membership. It outlives connections, so that a master that this client
-    /// has used is never taken for a new one.
-    witnessed: [Option<Marker>; MAX_MASTERS],
-    /// What a holder knows of each master, for its objection to a roll call.
-    evidence: [Evidence; MAX_MASTERS],
+    /// It outlives connections, so that a master that this client has used is not taken for a new one.
+    remembered: [Remembered; MAX_MASTERS],
+    /// The marker that each master stored at the last reading on this connection, if there was one.
+    last_read: [Option<Option<Marker>>; MAX_MASTERS],
+    /// Whether the holder's latest check found another.
+    has_changed: [bool; MAX_MASTERS],
     /// Numbers the admission requests to each master, so that a recheck can ignore earlier replies.
     generations: [u16; MAX_MASTERS],
     /// The masters to which a connection has been attempted.
@@ -98,18 +100,6 @@ pub(super) struct Masters<R: Rules> {
     restored: [Option<ServerTime>; MAX_MASTERS],
     /// Each master's unacknowledged deletes, by attempt number.
     pub(super) cleanup: [CleanupQueue<u16, RequestKind>; MAX_MASTERS],
-}
-
-#[derive(Clone, Copy, Default)]
-struct Evidence {
-    /// The marker that the master stored at the last reading on this connection, if there was one.
-    last_read: Option<Option<Marker>>,
-    /// The holder's latest check found another.
-    has_changed: bool,
-    /// The master has lost its membership since the keys of held locks were last examined.
-    has_unexamined_loss: bool,
-    /// Until when a lock is valid that was lost with that membership.
-    lost_until: Option<Moment>,
 }
 
 impl<R: Rules> Masters<R> {
@@ -136,8 +126,9 @@ impl<R: Rules> Masters<R> {
         let mut known = Self {
             admission,
             editor: MarkerEditor::new(config, None),
-            witnessed: [None; MAX_MASTERS],
-            evidence: Default::default(),
+            remembered: Default::default(),
+            last_read: [None; MAX_MASTERS],
+            has_changed: [false; MAX_MASTERS],
             generations: [0; MAX_MASTERS],
             tried: (0..connected).collect(),
             is_due: setting.is_new,
@@ -150,43 +141,23 @@ impl<R: Rules> Masters<R> {
         for slot in 0..connected {
             if known.admission.poll(slot, now).is_some() {
                 let master = &masters[usize::from(list.master(slot))];
-                known.handle_reading(slot, &master.reading(Time::ZERO), now);
+                known.handle_reading(slot, &master.observation(Time::ZERO), now);
             }
         }
         known
     }
 
-    fn handle_reading(&mut self, slot: usize, reading: &Reading, at: Moment) {
-        let (server, before) = (reading.server, self.witnessed[slot]);
-        let mut seen = Observation::new(server, reading.marker);
-        seen.has_lost_lock = self.has_lost_lock(slot, at);
-
-        // A missing marker is judged only after all masters have answered, which can take until the
-        // roll call is over. So a holder reports a restart, which needs no other master.
-        let is_urgent = seen.has_lost_lock && self.editor.config().masters > 1;
-        let inherited = || {
-            Some(Marker {
-                run_id: "emptied".parse().ok()?,
-                ..before.filter(|_| is_urgent)?
-            })
-        };
-        let marker = self.editor.interpret(&seen, before).or_else(inherited);
-
-        let membership = self.editor.membership(&seen, before);
-        let evidence = &mut self.evidence[slot];
-        evidence.last_read = Some(reading.marker);
-        evidence.has_unexamined_loss |= before.is_some() && membership != before;
-        if membership.is_some() {
-            self.witnessed[slot] = membership;
-            evidence.lost_until = None;
-        }
-
-        self.admission
-            .handle_answer(slot, &Reading { server, marker, at });
+    fn handle_reading(&mut self, slot: usize, seen: &Observation, now: Moment) {
+        self.last_read[slot] = Some(seen.marker);
+        let reading = self.editor.read(seen, &mut self.remembered[slot], now);
+        self.admission.handle_answer(slot, &reading);
     }
 
-    fn has_lost_lock(&self, slot: usize, now: Moment) -> bool {
-        self.evidence[slot].lost_until > Some(now)
+    /// The master has answered a request under the marker that admitted it.
+    pub(super) fn handle_contact(&mut self, slot: usize, now: Moment) {
+        if self.admitted_since(slot).is_some() {
+            self.remembered[slot].handle_contact(now);
+        }
     }
 
     /// Whether this client writes markers.
@@ -199,18 +170,16 @@ impl<R: Rules> Masters<R> {
 
     /// Whether a holder that finds this marker has reason to look for its keys.
     pub(super) fn may_be_emptied(&mut self, slot: usize, stored: Option<Marker>) -> bool {
-        let evidence = &mut self.evidence[slot];
-        evidence.has_changed = evidence.last_read.is_some_and(|read| read != stored);
-        evidence.has_changed || evidence.has_unexamined_loss
+        self.has_changed[slot] = self.last_read[slot].is_some_and(|read| read != stored);
+        self.remembered[slot].must_examine(self.has_changed[slot])
     }
 
     /// Takes the result of that search: until when a lost lock is valid, if there is one.
     pub(super) fn handle_examined(&mut self, slot: usize, lost_until: Option<Moment>) {
-        let evidence = &mut self.evidence[slot];
-        evidence.has_unexamined_loss = false;
-        evidence.lost_until = evidence.lost_until.max(lost_until);
+        let remembered = &mut self.remembered[slot];
+        remembered.handle_examined(remembered.unexamined_losses, lost_until);
 
-        if evidence.has_changed || lost_until.is_some() {
+        if self.has_changed[slot] || lost_until.is_some() {
             self.recheck(slot);
         }
     }
@@ -226,7 +195,7 @@ impl<R: Rules> Masters<R> {
     fn forget_reading(&mut self, slot: usize) {
         self.generations[slot] = self.generations[slot].wrapping_add(1);
         self.asked_until[slot] = None;
-        self.evidence[slot].last_read = None;
+        self.last_read[slot] = None;
         self.is_due = true;
     }
 
@@ -287,8 +256,8 @@ impl<R: Rules> Masters<R> {
             return;
         }
 
-        if let Reply::Marker(reading) = reply {
-            self.handle_reading(slot, &reading, now);
+        if let Reply::Marker(seen) = reply {
+            self.handle_reading(slot, &seen, now);
         } else {
             // As in the library, the connection stays: a full master still extends and deletes keys.
             self.admission.handle_disconnected(slot);
@@ -322,13 +291,8 @@ impl<R: Rules> Masters<R> {
     }
 
     /// Whether admission may proceed for this master.
-    ///
-    /// As in the library, a missing marker is evaluated only after every connection has been
-    /// attempted. Otherwise a new deployment would look like an old one with masters down.
     fn may_poll(&self, slot: usize, masters: usize) -> bool {
-        let known = self.admission.view(slot).known;
-        let is_undecided = matches!(known, Known::Missing | Known::Seen(_) | Known::Fresh(_));
-        !is_undecided || self.tried.len() == masters
+        !self.admission.view(slot).awaits_others() || self.tried.len() == masters
     }
 
     /// Removes a delete from the master's cleanup queue.
@@ -380,8 +344,8 @@ impl<R: Rules> Masters<R> {
                     Command::Admit(Box::new(MarkerRequest {
                         order,
                         config: self.editor.config(),
-                        witnessed: self.witnessed[slot],
-                        has_lost_lock: self.has_lost_lock(slot, now),
+                        remembered: self.remembered[slot],
+                        sent: now,
                     })),
                 ) {
                     self.asked_until[slot] = Some(now.plus(timeout));

@@ -190,8 +190,9 @@ impl<R: Rules> Client<R> {
             self.kind.handle_found(slot, call, *found);
             return self.advance(env);
         }
-        if let Reply::Unmarked = reply {
-            self.masters.recheck(slot);
+        match reply {
+            Reply::Unmarked => self.masters.recheck(slot),
+            _ => self.masters.handle_contact(slot, now),
         }
 
         match (call.kind, &mut self.stage) {
