@@ -44,7 +44,7 @@
 //! - More masters or clients, several resources, retry timing, the maximum hold time and manual
 //!   extensions.
 //! - Restarts with stale data, and the admission protocol. The quarantine is assumed to work; the
-//!   tests in `admission` check it.
+//!   tests in `admission` and `sole` check it.
 //! - Leaked keys and liveness, which the simulator checks.
 
 #[cfg(test)]
@@ -57,6 +57,8 @@ mod machines;
 mod report;
 mod rival;
 mod sizes;
+#[cfg(test)]
+mod sole;
 mod spec;
 #[cfg(test)]
 mod storage;
