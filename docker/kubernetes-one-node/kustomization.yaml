@@ -6,7 +6,7 @@ resources: [../kubernetes]
 images:
   # The base has renamed the image, so an overlay matches this name.
   # With the tag `latest`, the kubelet would ask a registry although the node has the image.
-  - {name: example.invalid/quorumlock, newName: quorumlock, newTag: 0.2.0}
+  - {name: example.invalid/quorumlock, newName: quorumlock, newTag: 0.3.0}
 
 patches:
   - target: {kind: StatefulSet, name: locks}
