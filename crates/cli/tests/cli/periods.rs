@@ -68,11 +68,11 @@ impl Trapping {
     }
 
     /// The process that notices signals for the job's group.
-    fn witness(&self) -> Pid {
+    fn listener(&self) -> Pid {
         children(self.warden)[1]
     }
 
-    /// Ends the job by a signal that neither `run` nor the witness can see, as if it had finished.
+    /// Ends the job by a signal that neither `run` nor the listener can see, as if it had finished.
     fn finish(&self) {
         kill_process(self.command, Signal::USR2).unwrap();
     }
@@ -123,18 +123,18 @@ fn a_job_whose_warden_died_keeps_its_status_but_is_not_recorded() {
 }
 
 #[test]
-fn a_job_whose_witness_died_is_not_recorded_and_its_leftovers_are_ended() {
+fn a_job_whose_listener_died_is_not_recorded_and_its_leftovers_are_ended() {
     let job = Trapping::start("--grace 50ms", "sleep 100 &");
-    kill_process(job.witness(), Signal::KILL).unwrap();
+    kill_process(job.listener(), Signal::KILL).unwrap();
     job.finish();
     job.expect(0, false);
 }
 
 #[test]
-fn a_witness_that_was_stopped_earlier_still_reports_a_signal() {
+fn a_listener_that_was_stopped_earlier_still_reports_a_signal() {
     let job = Trapping::start("", "");
-    stop(job.witness());
-    kill_process(job.witness(), Signal::CONT).unwrap();
+    stop(job.listener());
+    kill_process(job.listener(), Signal::CONT).unwrap();
 
     kill_process_group(job.command, Signal::TERM).unwrap();
     job.expect(0, false);
@@ -313,7 +313,7 @@ fn at_a_terminal_only_a_jobs_own_signal_leaves_it_recorded() {
 #[test]
 fn a_jobs_own_signal_does_not_hide_that_of_another_process() {
     let fleet = Fleet::start(1);
-    // Two pending TERMs would merge, so wait until the warden's witness process has read the first.
+    // Two pending TERMs would merge, so wait until the warden's signal listener has read the first.
     // The pattern matches bit 0x4000, which is TERM, in a mask of pending signals.
     let siblings = r#"grep -ls "^PPid:.$PPID$" /proc/[0-9]*/status"#;
     let read = format!("while {siblings} | xargs grep -qs '^ShdPnd:.*[4-7c-f]...$'; do :; done");

@@ -1,7 +1,7 @@
-//! The signals that COMMAND's process group has got at a terminal, according to a witness in it.
+//! The signals that COMMAND's process group has got at a terminal, according to a signal listener in it.
 //!
 //! If `run` is in that group too, it must not forward these, or one Ctrl-C would become two. Linux
-//! signals the newest member of a group first, so the witness has its copy before this process does.
+//! signals the newest member of a group first, so the listener has its copy before this process does.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 
-use super::warden::{Sender, Witness};
+use super::warden::{Sender, SignalListener};
 use crate::sys::clock::Instant;
 use crate::sys::signals::{is_ending, is_keyboard_signal};
 
-/// Two terminating signals in quick succession can merge in the witness and still arrive here singly.
+/// Two terminating signals in quick succession can merge in the listener and still arrive here singly.
 /// So a repeat within this time counts as sent to the group too.
 const MERGE: Duration = Duration::from_millis(100);
 
 /// The signals that the process group has got.
 #[derive(Debug)]
 pub(super) struct GroupSignals {
-    witness: Witness,
+    listener: SignalListener,
     /// For each signal, when this process handled its own copy.
     handled: BTreeMap<i32, Option<Instant>>,
     /// The first terminating signal that COMMAND did not send itself.
@@ -33,7 +33,7 @@ impl GroupSignals {
     /// Watches `group`, or else that of this process.
     pub(super) fn watch(command: Pid, group: Option<Pid>) -> io::Result<Self> {
         Ok(Self {
-            witness: Witness::start(command, group)?,
+            listener: SignalListener::start(command, group)?,
             handled: BTreeMap::new(),
             foreign: None,
             typed: None,
@@ -63,9 +63,9 @@ impl GroupSignals {
         self.handled.len() < before
     }
 
-    /// Asks the witness. If it was killed, every later signal counts as sent to `run` alone.
+    /// Asks the listener. If it was killed, every later signal counts as sent to `run` alone.
     pub(super) fn update(&mut self) {
-        for (number, sender) in self.witness.take_signals().unwrap_or_default() {
+        for (number, sender) in self.listener.take_signals().unwrap_or_default() {
             self.handled.insert(number, None);
             if is_ending(number) && sender != Sender::Command {
                 self.foreign.get_or_insert(number);
@@ -79,6 +79,6 @@ impl GroupSignals {
 
 impl Drop for GroupSignals {
     fn drop(&mut self) {
-        self.witness.kill();
+        self.listener.kill();
     }
 }

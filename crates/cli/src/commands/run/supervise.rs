@@ -143,8 +143,8 @@ pub(super) async fn supervise<'a>(
     let options = Options {
         grace: plan.grace,
         signal_child: plan.args.signal_child,
-        // Otherwise this process has the witness.
-        witness: is_pending && grouping == Grouping::Separate,
+        // Otherwise this process has the signal listener.
+        reports_signals: is_pending && grouping == Grouping::Separate,
         shares_group: grouping == Grouping::Shared,
     };
     let held = guard.held();
@@ -527,7 +527,7 @@ impl Supervisor<'_> {
     /// Orphans COMMAND's group as this one is, so that its use of the terminal fails instead of stopping it.
     fn orphan_command(&mut self) {
         self.disturb(Disturbance::TerminalDenied);
-        // No member may have a parent elsewhere in the session, as the witness has.
+        // No member may have a parent elsewhere in the session, as the signal listener has.
         (self.group_signals, self.awaits_terminal) = (None, false);
         self.terminal.take_back();
         self.warden.leave_session();

@@ -31,9 +31,9 @@ mod forking;
 mod handle;
 mod launcher;
 mod monitor;
+mod signal_listener;
 mod tree;
 mod wire;
-mod witness;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -43,15 +43,15 @@ use rustix::process::{Pid, Signal};
 use crate::sys::exit::Exit;
 
 pub(crate) use handle::{Handle, Report};
+pub(crate) use signal_listener::{Sender, SignalListener, relay_typed};
 pub(crate) use tree::can_find_descendants;
-pub(crate) use witness::{Sender, Witness, relay_typed};
 
 /// The process name. `pkill quorumlock` must not match it, or COMMAND's descendants would survive.
 const NAME: &std::ffi::CStr = c"lock-warden";
 /// Hidden first arguments, which cannot collide with a subcommand.
 const WARDEN: &str = "@warden";
 const LAUNCHER: &str = "@stage";
-const WITNESS: &str = "@witness";
+const LISTENER: &str = "@listener";
 
 /// KILL is sent this long before the deadline, to allow for scheduling delays on a busy host. It
 /// shortens the grace period when the warden acts alone, and is below the parent's 50 ms margin.
@@ -73,7 +73,7 @@ pub(crate) struct Options {
     /// Terminating signals are forwarded to COMMAND alone instead of its process group.
     pub(crate) signal_child: bool,
     /// Signals that others send to COMMAND's own process group are reported.
-    pub(crate) witness: bool,
+    pub(crate) reports_signals: bool,
     /// COMMAND stays in the process group of `quorumlock run`.
     pub(crate) shares_group: bool,
 }
@@ -83,7 +83,7 @@ impl Options {
         let grace = self.grace.as_nanos();
         format!(
             "{grace},{},{},{}",
-            self.signal_child, self.witness, self.shares_group
+            self.signal_child, self.reports_signals, self.shares_group
         )
     }
 
@@ -92,7 +92,7 @@ impl Options {
         Some(Self {
             grace: Duration::from_nanos(fields.next()?.parse().ok()?),
             signal_child: fields.next()?.parse().ok()?,
-            witness: fields.next()?.parse().ok()?,
+            reports_signals: fields.next()?.parse().ok()?,
             shares_group: fields.next()?.parse().ok()?,
         })
     }
@@ -120,7 +120,7 @@ pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<Exit> {
     match mode {
         WARDEN => Some(monitor::main(rest)),
         LAUNCHER => Some(launcher::main(rest)),
-        WITNESS => Some(witness::main(rest)),
+        LISTENER => Some(signal_listener::main(rest)),
         _ => None,
     }
 }

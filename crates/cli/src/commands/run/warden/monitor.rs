@@ -12,9 +12,9 @@ use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpid, getppid, setpgid, setsid, wait,
 };
 
+use super::signal_listener::SignalListener;
 use super::tree::{self, ProcessTree};
 use super::wire::{self, Message, Wire};
-use super::witness::Witness;
 use super::{KILL_MARGIN, NAME, Options, Program, launcher, signal};
 use crate::sys::clock::{self, Instant};
 use crate::sys::exit::Exit;
@@ -45,7 +45,7 @@ struct Warden {
     grace: Duration,
     signal_child: bool,
     /// Present until it has been reaped.
-    witness: Option<Witness>,
+    listener: Option<SignalListener>,
     deadline: Instant,
     /// The launcher's socket, and the user's standard input until it is passed on.
     launcher: Launcher,
@@ -154,10 +154,10 @@ async fn supervise(
     } else {
         Some(command)
     };
-    let witness = options
-        .witness
-        .then(|| Witness::start(command, Some(command)));
-    let witness = witness.transpose()?;
+    let listener = options
+        .reports_signals
+        .then(|| SignalListener::start(command, Some(command)));
+    let listener = listener.transpose()?;
     // The caller may have blocked it. Only now, so that COMMAND inherits the caller's mask.
     SigSet::from(SIGCHLD).thread_unblock()?;
     wire.send(Message::Ready(command.as_raw_nonzero().get()));
@@ -167,7 +167,7 @@ async fn supervise(
         owner,
         grace: options.grace,
         signal_child: options.signal_child,
-        witness,
+        listener,
         deadline,
         launcher: Launcher::Waiting(ours, stdin),
         launch_state: LaunchState::Pending,
@@ -450,10 +450,10 @@ impl Warden {
                 Err(_) => return self.has_orphans(),
             }
         }
-        match &mut self.witness {
+        match &mut self.listener {
             _ if !self.command_ended => {}
-            // The witness must exit first, or it would report the TERM for leftover processes.
-            Some(witness) => witness.dismiss(),
+            // The listener must exit first, or it would report the TERM for leftover processes.
+            Some(listener) => listener.dismiss(),
             None => self.await_leftovers(),
         }
         true
@@ -469,8 +469,8 @@ impl Warden {
 
     fn other_changed(&mut self, pid: Pid, status: WaitStatus) {
         let has_ended = status.exited() || status.signaled();
-        let ended = (self.witness).take_if(|witness| witness.pid == pid && has_ended);
-        if let Some(number) = ended.and(Witness::seen(status)) {
+        let ended = (self.listener).take_if(|listener| listener.pid == pid && has_ended);
+        if let Some(number) = ended.and(SignalListener::seen(status)) {
             self.wire.send(Message::Signaled(number));
         }
     }

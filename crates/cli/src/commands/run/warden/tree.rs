@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::descendants::{Process, Scan};
-use super::{Leftover, forking, witness};
+use super::{Leftover, forking, signal_listener};
 use crate::sys::clock::Instant;
 
 /// Bounds the rescans, since another user's processes cannot be killed and may fork forever.
@@ -134,8 +134,8 @@ impl ProcessTree {
 
     fn deliver(&self, signals: &[Signal], mut members: Vec<Process>) {
         // Parents stay first, or a shell would see its child die and start the next command. A nested
-        // `run` expects its witness to have the signal already.
-        members.sort_by_key(|it| it.name.as_bytes() != witness::NAME.to_bytes());
+        // `run` expects its listener to have the signal already.
+        members.sort_by_key(|it| it.name.as_bytes() != signal_listener::NAME.to_bytes());
         for signal in signals {
             for member in members.iter().take_while(|_| !self.is_out_of_time()) {
                 member.signal(*signal);

@@ -1,9 +1,9 @@
-//! The witness: an idle member of COMMAND's process group that notices the signals sent to it.
+//! The signal listener: an idle member of COMMAND's process group that notices the signals sent to it.
 //!
 //! A COMMAND that traps Ctrl-C or a hangup can exit with 0 before its work is done, and nothing in
 //! its status shows that. Nor does a signal say whether it was sent to a process or to its group.
 //!
-//! The witness answers each byte on its socket with the signals since its last answer, as pairs of
+//! The listener answers each byte on its socket with the signals since its last answer, as pairs of
 //! number and [`Sender`], and a zero. When the socket closes, it exits with the number of an
 //! unreported terminating signal that COMMAND did not send, or with 0.
 
@@ -20,20 +20,22 @@ use nix::sys::signal::{SigSet, Signal as NixSignal};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, waitpid};
 
 use super::descendants::Process;
-use super::{WITNESS, tree};
+use super::{LISTENER, tree};
 use crate::sys::exit::Exit;
 use crate::sys::process::{ancestors, group_of, ids_in, is_stopped};
 use crate::sys::signals;
 
 /// The process name. If `pkill -f quorumlock` matched it, that would pass for a signal to the group.
+///
+/// A nested `run` finds the listener by this name, and may be of another release.
 pub(super) const NAME: &CStr = c"lock-witness";
-/// After this long without an answer, the witness is continued in case it was stopped.
+/// After this long without an answer, the listener is continued in case it was stopped.
 const NUDGE: Duration = Duration::from_millis(100);
 
-/// Each keyboard signal, and the otherwise unused one by which a witness is told that it was typed.
+/// Each keyboard signal, and the otherwise unused one by which a listener is told that it was typed.
 const RELAYED: [(Signal, Signal); 2] = [(Signal::INT, Signal::PROF), (Signal::QUIT, Signal::XCPU)];
 
-/// Tells the witness of an enclosing `run` about a key that only this run's job has got.
+/// Tells the listener of an enclosing `run` about a key that only this run's job has got.
 ///
 /// If the job answers with status 0, nothing else would keep that `run` from recording its period.
 pub(crate) fn relay_typed(key: Signal) {
@@ -64,17 +66,17 @@ pub(crate) enum Sender {
     Other,
 }
 
-/// The parent's side of a running witness.
+/// The parent's side of a running listener.
 #[derive(Debug)]
-pub(crate) struct Witness {
+pub(crate) struct SignalListener {
     pub(super) pid: Pid,
     socket: Option<UnixStream>,
     /// It was found stopped by STOP, which it cannot report itself.
     was_stopped: bool,
 }
 
-impl Witness {
-    /// Starts a witness in `group`, or else in that of this process, and waits until it is ready.
+impl SignalListener {
+    /// Starts a listener in `group`, or else in that of this process, and waits until it is ready.
     pub(crate) fn start(command: Pid, group: Option<Pid>) -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_read_timeout(Some(NUDGE))?;
@@ -84,21 +86,21 @@ impl Witness {
         }
         let child = process
             .arg0(OsStr::from_bytes(NAME.to_bytes()))
-            .arg(WITNESS)
+            .arg(LISTENER)
             .arg(command.as_raw_nonzero().to_string())
             .stdin(OwnedFd::from(theirs))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        // It holds a copy of the other end, which would hide the death of the witness.
+        // It holds a copy of the other end, which would hide the death of the listener.
         drop(process);
-        let mut witness = Self {
+        let mut listener = Self {
             pid: Pid::from_child(&child),
             socket: Some(ours),
             was_stopped: false,
         };
-        witness.read_byte()?;
-        Ok(witness)
+        listener.read_byte()?;
+        Ok(listener)
     }
 
     /// The signals that the group has got since the last call (Linux only).
@@ -148,14 +150,14 @@ impl Witness {
         let _ = kill_process(self.pid, Signal::CONT);
     }
 
-    /// The signal that a witness which ended with `status` has seen.
+    /// The signal that a listener which ended with `status` has seen.
     pub(super) fn seen(status: WaitStatus) -> Option<i32> {
         let reported = status.exit_status().filter(|number| *number != 0);
         status.terminating_signal().or(reported)
     }
 }
 
-/// Entry point of the witness process. It dies of any signal that it cannot report.
+/// Entry point of the listener process. It dies of any signal that it cannot report.
 pub(super) fn main(arguments: &[OsString]) -> Exit {
     let Some(command) = arguments.first().and_then(|pid| pid.to_str()?.parse().ok()) else {
         return Exit::Other;
@@ -253,7 +255,7 @@ mod senders {
     }
 }
 
-/// Without signalfd, every terminating signal kills the witness.
+/// Without signalfd, every terminating signal kills the listener.
 #[cfg(not(target_os = "linux"))]
 mod senders {
     pub(super) struct Watch;
