@@ -18,14 +18,15 @@ pub(super) async fn diagnose(settings: &Settings) -> Result<Vec<Diagnosis>, Fail
     Ok(redlock.diagnose(settings.restarts()).await?)
 }
 
-/// Acquires, extends and releases `key`, which starts with `prefix`, on one master. Returns the error
-/// if that fails.
+/// Acquires, extends and releases `key`, which starts with `prefix`, on one master.
+///
+/// The error is the master's fault if it has one, without credentials.
 pub(super) async fn try_lock(
     master: &MasterAddress,
     prefix: &[u8],
     key: &[u8],
     timeout: Duration,
-) -> Option<String> {
+) -> Result<(), String> {
     let cycle = async {
         let builder = Redlock::builder()
             .master(master.clone())
@@ -37,11 +38,12 @@ pub(super) async fn try_lock(
         guard.extend(TTL).await?;
         guard.release().await
     };
-    let error: Error = cycle.await.err()?;
-    Some(redact(
-        &match error.masters().first().map(|master| master.answer()) {
+
+    cycle.await.map(drop).map_err(|error: Error| {
+        let cause = match error.masters().first().map(|master| master.answer()) {
             Some(Answer::Failed(fault)) => fault.to_string(),
             _ => error.to_string(),
-        },
-    ))
+        };
+        redact(&cause)
+    })
 }

@@ -90,13 +90,9 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
         if may_delete(&server.diagnosis) {
             // Indices from `all` on give keys that the earlier phases have not used.
             let key = scratch.key(all + index);
-            server.lock_error = client::try_lock(
-                &entries[index].master,
-                prefix,
-                &key,
-                reply_timeout.max(settings.connect_timeout()),
-            )
-            .await;
+            let timeout = reply_timeout.max(settings.connect_timeout());
+            let trial = client::try_lock(&entries[index].master, prefix, &key, timeout).await;
+            server.lock_error = trial.err();
         }
     })
     .await;
