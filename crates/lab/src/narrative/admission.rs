@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// An interval in which clients kept a master from voting: a quarantine, or a roll call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Quarantine {
+pub(crate) struct NoVoteInterval {
     pub(crate) master: u8,
     /// The index of the event in which the first client learned of it.
     pub(crate) event: usize,
@@ -22,8 +22,8 @@ pub(crate) struct Quarantine {
 }
 
 /// Each master's quarantines. Clients learn of one at different times, so overlapping ones are merged.
-pub(crate) fn quarantines(history: &History, results: &[AdmissionResult]) -> Vec<Quarantine> {
-    let mut quarantines: Vec<Quarantine> = Vec::new();
+pub(crate) fn quarantines(history: &History, results: &[AdmissionResult]) -> Vec<NoVoteInterval> {
+    let mut quarantines: Vec<NoVoteInterval> = Vec::new();
     // A master has no vote from the first doubt on, although its quarantine is dated only later.
     let mut first_doubts: BTreeMap<u8, usize> = BTreeMap::new();
 
@@ -44,10 +44,11 @@ pub(crate) fn quarantines(history: &History, results: &[AdmissionResult]) -> Vec
 
         let event = first_doubts.remove(&master).unwrap_or(result.event);
         let from = history.events[event].at;
-        let is_running = |other: &&mut Quarantine| other.master == master && from <= other.until;
+        let is_running =
+            |other: &&mut NoVoteInterval| other.master == master && from <= other.until;
         match quarantines.iter_mut().find(is_running) {
             Some(running) => running.until = running.until.max(until),
-            None => quarantines.push(Quarantine {
+            None => quarantines.push(NoVoteInterval {
                 master,
                 event,
                 from,
@@ -59,14 +60,14 @@ pub(crate) fn quarantines(history: &History, results: &[AdmissionResult]) -> Vec
 }
 
 /// Each master's roll calls, up to their end or to the first reading that shows an objection.
-pub(crate) fn roll_calls(history: &History, results: &[AdmissionResult]) -> Vec<Quarantine> {
-    let mut roll_calls: Vec<Quarantine> = Vec::new();
+pub(crate) fn roll_calls(history: &History, results: &[AdmissionResult]) -> Vec<NoVoteInterval> {
+    let mut roll_calls: Vec<NoVoteInterval> = Vec::new();
     for result in results {
         let (master, from) = (result.master, history.events[result.event].at);
-        let is_running = |other: &&mut Quarantine| other.master == master && from < other.until;
+        let is_running = |other: &&mut NoVoteInterval| other.master == master && from < other.until;
 
         match (result.eligibility, roll_calls.iter_mut().rfind(is_running)) {
-            (Eligibility::InRollCallUntil(until), None) => roll_calls.push(Quarantine {
+            (Eligibility::InRollCallUntil(until), None) => roll_calls.push(NoVoteInterval {
                 master,
                 event: result.event,
                 from,

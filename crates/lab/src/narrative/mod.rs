@@ -27,7 +27,7 @@ mod summary;
 mod tests;
 mod work;
 
-pub(crate) use admission::{Quarantine, quarantines, roll_calls};
+pub(crate) use admission::{NoVoteInterval, quarantines, roll_calls};
 pub use exchange::Exchange;
 pub(crate) use fault::as_links;
 pub(crate) use fault::is_alike;

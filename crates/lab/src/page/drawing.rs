@@ -8,8 +8,8 @@ use super::scale::{Fraction, Scale};
 use super::tone;
 use crate::history::{Effect, EventKind, History, RequestKind};
 use crate::narrative::{
-    Exchange, FaultInterval, HoldInterval, KeyInterval, Narrative, Quarantine, Step, Who, as_links,
-    drifting_clocks, exact, is_alike, label, moment, rate, targets_of,
+    Exchange, FaultInterval, HoldInterval, KeyInterval, Narrative, NoVoteInterval, Step, Who,
+    as_links, drifting_clocks, exact, is_alike, label, moment, rate, targets_of,
 };
 use crate::plan::{FaultKind, LockStrategy, Plan};
 use crate::simulator::{Annotations, Listing};
@@ -82,8 +82,8 @@ pub(super) struct Drawing<'a> {
     pub(super) plan: &'a Plan,
     pub(super) history: &'a History,
     pub(super) narrative: &'a Narrative,
-    pub(super) quarantines: &'a [Quarantine],
-    pub(super) roll_calls: &'a [Quarantine],
+    pub(super) quarantines: &'a [NoVoteInterval],
+    pub(super) roll_calls: &'a [NoVoteInterval],
     pub(super) annotations: &'a Annotations,
     pub(super) scale: &'a Scale,
     pub(super) reveal: &'a Reveal<'a>,
@@ -391,14 +391,14 @@ impl Drawing<'_> {
         bar
     }
 
-    fn quarantine_bar(&self, quarantine: &Quarantine, label: &str) -> Bar {
-        let who = Who::Master(quarantine.master);
-        let mut bar = self.bar(quarantine.from, quarantine.until, "trouble quarantine", who);
+    fn no_vote_bar(&self, interval: &NoVoteInterval, label: &str) -> Bar {
+        let who = Who::Master(interval.master);
+        let mut bar = self.bar(interval.from, interval.until, "trouble quarantine", who);
         bar.text = label.to_owned();
-        bar.tooltip = format!("{who} may not vote from {}", exact(quarantine.from));
-        bar.step = self.reveal.event(quarantine.event);
+        bar.tooltip = format!("{who} may not vote from {}", exact(interval.from));
+        bar.step = self.reveal.event(interval.event);
         bar.appears = bar.step;
-        bar.ending = Some(self.ending(quarantine.until));
+        bar.ending = Some(self.ending(interval.until));
         bar
     }
 
@@ -430,7 +430,7 @@ impl Drawing<'_> {
         }
     }
 
-    /// Adds drift, faults and quarantines below the lane's other bars, in as many rows as their labels need.
+    /// Adds drift, faults, roll calls and quarantines below the lane's other bars, in as many rows as their labels need.
     fn add_troubles(&self, bars: &mut Vec<Bar>, concerns: impl Fn(&[u8], &[u8]) -> bool, who: Who) {
         let drift = drifting_clocks(self.plan).filter(|(owner, _)| *owner == who);
         let drift = drift.map(|(_, ppm)| self.drift_bar(ppm, who));
@@ -439,18 +439,18 @@ impl Drawing<'_> {
         let faults = faults.map(|(interval, kinds)| self.fault_bar(interval, &kinds, who));
 
         let roll_calls = self.roll_calls.iter().map(|one| (one, "roll call"));
-        let quarantines = roll_calls.chain(
+        let no_votes = roll_calls.chain(
             self.quarantines
                 .iter()
                 .map(|one| (one, "quarantine: no vote")),
         );
-        let quarantines = quarantines.filter(|(one, _)| Who::Master(one.master) == who);
-        let quarantines = quarantines.map(|(one, label)| self.quarantine_bar(one, label));
+        let no_votes = no_votes.filter(|(one, _)| Who::Master(one.master) == who);
+        let no_votes = no_votes.map(|(one, label)| self.no_vote_bar(one, label));
 
         let lowest = bars.iter().map(|bar| bar.top + height_of(bar.kind)).max();
         let lowest = lowest.unwrap_or(GAP + MAIN) + 1;
         let mut ends: Vec<u64> = Vec::new();
-        for mut bar in drift.chain(faults).chain(quarantines) {
+        for mut bar in drift.chain(faults).chain(no_votes) {
             let start = bar.from.pixels(self.scale.width());
             let (width, words) = (bar.width.pixels(self.scale.width()), width_of(&bar.text));
             // A bar below 96 pixels has its label beside it; see `@container` in `style.css`.
