@@ -68,6 +68,11 @@ pub(crate) enum Command {
         claim: Arc<Claim>,
         ttl_ms: u64,
     },
+    /// Removes a lock from a ledger that this connection does not keep. It precedes the lock's delete.
+    Unlist {
+        claim: Arc<Claim>,
+        ledger: Key,
+    },
     /// Answered by an array with the value and the TTL of each key, also of one that was evicted.
     Read(Vec<Key>),
     /// Makes the claim's holder records match its keys. It is also sent after the claim has ended.
@@ -145,6 +150,7 @@ pub(super) struct HeldReply {
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Section {
+    Unlistings,
     Deletes { owns_keys: bool, is_silent: bool },
     ReaderJoins,
     ReaderExtensions,
@@ -160,6 +166,7 @@ impl Request {
             | Command::Extend { claim, .. }
             | Command::Delete { claim, .. }
             | Command::Relist { claim, .. }
+            | Command::Unlist { claim, .. }
             | Command::Record(claim) => Some(claim),
             Command::Raise(_)
             | Command::Read(_)
@@ -182,7 +189,7 @@ impl Request {
     /// Whether its attempt or hold has ended, so that it must not be written.
     pub(super) fn is_obsolete(&self) -> bool {
         match &self.command {
-            Command::Record(_) => false,
+            Command::Record(_) | Command::Unlist { .. } => false,
             Command::Relist { claim, .. } => !claim.deleting.get().is_empty(),
             _ => self.claim().is_some_and(|claim| claim.is_ended()),
         }
@@ -190,7 +197,7 @@ impl Request {
 
     /// Its part of a batch. Deletes come first, and records last, in any order among themselves, so
     /// grouping them lets more of them merge. Readers are grouped too: among other requests, each would
-    /// rewrite its whole list.
+    /// rewrite its whole list. Only the removal of entries precedes the deletes, which wake waiters.
     pub(super) fn section(&self) -> Section {
         match &self.command {
             Command::Delete { claim, notify, .. } => Section::Deletes {
@@ -200,6 +207,7 @@ impl Request {
             Command::Acquire { claim, .. } if !claim.kind.owns_keys() => Section::ReaderJoins,
             Command::Extend { claim, .. } if !claim.kind.owns_keys() => Section::ReaderExtensions,
             Command::Record(_) => Section::Records,
+            Command::Unlist { .. } => Section::Unlistings,
             _ => Section::Others,
         }
     }
@@ -236,6 +244,7 @@ impl Request {
             Command::Spread(_) => Reply::Spread(parse::raised(&result)),
             Command::Record(_)
             | Command::Relist { .. }
+            | Command::Unlist { .. }
             | Command::Read(_)
             | Command::One(_)
             | Command::Many(_)
@@ -248,7 +257,7 @@ impl Request {
 
     /// Whether both certainly encode to the same commands.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        use Command::{Acquire, Delete, Extend, One, Record, Recreate};
+        use Command::{Acquire, Delete, Extend, One, Record, Recreate, Unlist};
         let same_check = match (self.check(), other.check()) {
             (Some(check), Some(other)) => check.encodes_like(other),
             (check, other) => check.is_none() && other.is_none(),
@@ -258,6 +267,7 @@ impl Request {
             | (Recreate { ttl_ms, .. }, Recreate { ttl_ms: other, .. })
             | (Extend { ttl_ms, .. }, Extend { ttl_ms: other, .. }) => ttl_ms == other,
             (Delete { notify, .. }, Delete { notify: other, .. }) => notify == other,
+            (Unlist { ledger, .. }, Unlist { ledger: other, .. }) => ledger == other,
             (Record(_), Record(_)) => true,
             (One(cmd), One(other)) => cmd.args_iter().eq(other.args_iter()),
             _ => false,
@@ -293,6 +303,7 @@ impl Request {
             }
             Command::Recreate { .. }
             | Command::Relist { .. }
+            | Command::Unlist { .. }
             | Command::Delete { .. }
             | Command::Record(_) => false,
         }
@@ -393,6 +404,7 @@ impl Request {
                     .release(&claim.keys, &claim.token, *notify, server, out);
             }
             Command::Relist { claim, ttl_ms } => ledger::relist(&claim.keys, &claim.token, *ttl_ms),
+            Command::Unlist { claim, ledger } => ledger::unlist(&claim.keys, &claim.token, ledger),
             Command::Read(keys) => return entry::read_locks(keys, ledger, out),
             Command::Record(claim) => {
                 let record = claim.record.get().map(|record| &**record);

@@ -17,6 +17,8 @@ pub(crate) struct Claim {
     pub(in crate::engine) primitive: &'static dyn Primitive,
     /// Masters that were sent a SET, and so need a delete.
     pub(in crate::engine) written: AtomicMembers,
+    /// Masters whose ledger may have entries for it.
+    pub(in crate::engine) listed: AtomicMembers,
     /// Masters that confirmed having the keys.
     pub(in crate::engine) granted: AtomicMembers,
     /// Masters that have shown these keys on their current socket and since the latest extension
@@ -60,6 +62,7 @@ impl Core {
         let kind = Kind::of_token(&token);
         let claim = Claim::new(kind, primitive_for(kind, &keys, false), keys, token, ttl_ms);
         claim.written.0.store(self.all_masters().to_bits(), Relaxed);
+        claim.listed.0.store(self.all_masters().to_bits(), Relaxed);
         Ok(claim)
     }
 }
@@ -93,6 +96,7 @@ impl Claim {
             kind,
             primitive,
             written: AtomicMembers::default(),
+            listed: AtomicMembers::default(),
             granted: AtomicMembers::default(),
             current: AtomicMembers::default(),
             catching_up: AtomicMembers::default(),

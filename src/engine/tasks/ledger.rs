@@ -27,8 +27,14 @@ pub(super) async fn negotiate(
     connected: &Connected,
 ) -> Result<Ledger, Fault> {
     let eviction = connected.eviction;
-    if eviction == Eviction::Never || !engine.core.settings.keeps_ledger {
+    if !engine.core.settings.keeps_ledger {
         return Ok(Ledger::Unused);
+    }
+    if eviction == Eviction::Never {
+        return Ok(match connected.identity.may_be_proxy {
+            true => Ledger::Unused,
+            false => Ledger::Unneeded,
+        });
     }
 
     let group = engine.group(master);

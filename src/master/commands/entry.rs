@@ -153,7 +153,7 @@ pub(crate) fn remove(key: &Key, ledger: &[u8], is_kept: bool) -> Vec<Cmd> {
     if is_kept {
         commands.extend(ledger::read_entries(std::slice::from_ref(key), ledger));
     }
-    commands.extend([ask(&[b"DEL", &record]), ledger::unlist(key, ledger)]);
+    commands.extend([ask(&[b"DEL", &record]), ledger::unlist_all(key, ledger)]);
     commands
 }
 

@@ -29,9 +29,11 @@ pub const LEDGER_ACL: &str = "+hget +hset +hdel +hscan +time ~quorumlock:ledger*
 /// Whether a connection keeps its master's ledger.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Ledger {
-    /// The master cannot evict. Or it cannot keep a ledger, and is not refused for that.
+    /// The handle or the master cannot keep a ledger, and the master is not refused for that.
     #[default]
     Unused,
+    /// The master cannot evict. Users who may not read its policy keep a ledger all the same.
+    Unneeded,
     Kept {
         key: Key,
         /// Its ID when the connection was opened, if that was read.
@@ -47,7 +49,7 @@ impl Ledger {
     pub(crate) fn key(&self) -> Option<&Key> {
         match self {
             Self::Kept { key, .. } => Some(key),
-            Self::Unused | Self::Forbidden(_) => None,
+            Self::Unused | Self::Unneeded | Self::Forbidden(_) => None,
         }
     }
 
@@ -60,7 +62,7 @@ impl Ledger {
     pub(crate) fn refusal(&self) -> Option<&Fault> {
         match self {
             Self::Forbidden(fault) => Some(fault),
-            Self::Unused | Self::Kept { .. } => None,
+            Self::Unused | Self::Unneeded | Self::Kept { .. } => None,
         }
     }
 }
@@ -135,8 +137,15 @@ pub(crate) fn relist(keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
     call
 }
 
+/// Removes the entries of `token` from a ledger that is [`Ledger::Unneeded`].
+pub(crate) fn unlist(keys: &Keys, token: &Token, ledger: &[u8]) -> Cmd {
+    let mut call = Script::Unlist.eval(keys.iter());
+    call.arg(token.as_str()).arg(ledger);
+    call
+}
+
 /// Removes every entry of the lock `key`.
-pub(crate) fn unlist(key: &[u8], ledger: &[u8]) -> Cmd {
+pub(crate) fn unlist_all(key: &[u8], ledger: &[u8]) -> Cmd {
     ask(&[b"HDEL", ledger, key])
 }
 

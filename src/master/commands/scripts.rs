@@ -2,9 +2,9 @@
 //!
 //! Scripts are sent as text with every call, so that none depends on the server's script cache.
 //! Short ones are sent as written, and documented only here. Those marked `compact` have comments,
-//! which `compact.rs` removes at compile time. Each script declares every key it touches.
-//! `counters.rs` explains the counters, floors and notes of fencing, `merge.rs` how calls of one
-//! script share a command, and `ledger.rs` how a lock's script is wrapped on a master that can evict.
+//! which `compact.rs` removes at compile time. Each script but `Unlist` declares every key it
+//! touches. `counters.rs` explains the counters, floors and notes of fencing, `merge.rs` how calls of
+//! one script share a command, and `ledger.rs` how a lock's script is wrapped on a master that can evict.
 
 use super::compact::Compact;
 use redis::Cmd;
@@ -133,6 +133,9 @@ scripts! {
     Relist = "relist",
     /// KEYS: ledger. Returns its ID, its age in milliseconds, and 1 if another call is worth making.
     Tend = "tend" compact,
+    /// KEYS: locks. ARGV: token, ledger. Removes the token's entries, unless the ACL is known to forbid
+    /// that. Returns 0 if the server has refused to read the ledger, otherwise 1.
+    Unlist = "unlist" compact,
 }
 
 /// How a script was sent.

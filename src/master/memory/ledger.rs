@@ -20,7 +20,7 @@ pub(super) fn record(
     };
     let call = Call { keys, args };
     let locks = &keys[..usize::try_from(number_of(count)?).unwrap_or(0)];
-    let token = String::from_utf8_lossy(call.token()).replace(' ', "_");
+    let token = name_of(call.token());
     let is_shared = |token: &str| Token::from_text(token).is_shared();
 
     for (index, key) in locks.iter().enumerate().filter(|_| action == b"take") {
@@ -63,6 +63,22 @@ pub(super) fn record(
     Ok((reply, freed))
 }
 
+/// As `unlist.lua`.
+pub(super) fn unlist(store: &mut Store, call: &Call<'_>) -> Answer {
+    let [token, ledger] = call.args else {
+        return Err(ErrorReply::new("ERR too few arguments"));
+    };
+
+    for key in call.keys {
+        let mut holders = read(store, ledger, key)?;
+        if !has_namesake(store, key, token) {
+            holders.retain(|(other, _)| *other != name_of(token));
+            write(store, ledger, key, &holders)?;
+        }
+    }
+    Ok(Value::Int(1))
+}
+
 /// As `tend.lua`, with the whole ledger as one page.
 pub(super) fn tend(store: &mut Store, call: &Call<'_>, now: ServerTime) -> Answer {
     let ledger = call.keys.first().map(Vec::as_slice).unwrap_or_default();
@@ -86,6 +102,17 @@ pub(super) fn tend(store: &mut Store, call: &Call<'_>, now: ServerTime) -> Answe
         age,
         Value::Int(0),
     ]))
+}
+
+/// A token as the ledger has it.
+fn name_of(token: &[u8]) -> String {
+    String::from_utf8_lossy(token).replace(' ', "_")
+}
+
+/// Whether `key` holds another token with the same name as `token`.
+fn has_namesake(store: &Store, key: &[u8], token: &[u8]) -> bool {
+    let holder = store.get(key).ok().flatten();
+    holder.is_some_and(|holder| holder != token && name_of(holder) == name_of(token))
 }
 
 fn read(store: &Store, ledger: &[u8], key: &[u8]) -> Result<Vec<(String, ServerTime)>, ErrorReply> {

@@ -88,6 +88,7 @@ pub(super) fn run(
         Script::Touch => touch(store, call),
         Script::Preflight => Ok(Value::Int(0)),
         Script::Tend => super::ledger::tend(store, call, now),
+        Script::Unlist => super::ledger::unlist(store, call),
         Script::MaySet | Script::MayList | Script::MayScan | Script::Relist => Ok(Value::Int(1)),
     }
 }

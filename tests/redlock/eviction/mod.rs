@@ -1,6 +1,7 @@
 //! Masters that evict keys when they are full.
 
 mod ledger;
+mod mixed_users;
 mod rivals;
 mod set_ups;
 

@@ -65,7 +65,7 @@ impl AdmissionDriver {
             // Entering its locks again could undo a forced release.
             Ledger::Kept { id, .. } if is_first => listed_in.clone_from(id),
             Ledger::Kept { .. } => {}
-            Ledger::Unused | Ledger::Forbidden(_) => *listed_in = None,
+            Ledger::Unused | Ledger::Unneeded | Ledger::Forbidden(_) => *listed_in = None,
         }
     }
 
