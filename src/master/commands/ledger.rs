@@ -1,14 +1,16 @@
 //! Commands for the ledger of a master that can evict. `quorum/eviction.rs` says which masters have one.
 //!
 //! The ledger is a hash without an expiry. Under a lock's key it has ` TOKEN:DEADLINE` for each
-//! holder, readers last, in milliseconds of the master's clock. The field [`SINCE`] has the time of
-//! its creation in microseconds, which also identifies it.
+//! holder, readers last, in milliseconds of the master's clock. A token may have colons, and its spaces
+//! become underscores. The field [`SINCE`] has the time of its creation in microseconds, which also
+//! identifies it.
 //!
 //! `lua/ledger.lua` wraps the scripts of the locks, so each of those has only one definition.
 //!
 //! Invariants:
 //! 1. An entry is written by the script that grants or extends its lock, and lasts as long as the key would.
-//! 2. Only its own token's delete, a forced release or its deadline ends an entry.
+//! 2. Only its own token's delete, a forced release or its deadline ends an entry. But once a key is
+//!    evicted, nothing tells its token from one that differs only in spaces and underscores.
 
 use super::compact::Compact;
 use super::merge::{split, words};

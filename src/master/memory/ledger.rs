@@ -43,6 +43,10 @@ pub(super) fn record(
 
     let mut freed = Vec::new();
     for key in locks.iter().filter(|_| !changes_nothing) {
+        if action == b"drop" && has_namesake(store, key, call.token()) {
+            continue;
+        }
+
         let mut holders = read(store, ledger, key)?;
         let own = holders.iter().position(|(other, _)| *other == token);
         let old = own.map(|index| holders.remove(index).1);

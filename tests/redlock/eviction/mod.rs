@@ -4,6 +4,7 @@ mod ledger;
 mod mixed_users;
 mod rivals;
 mod set_ups;
+mod tokens;
 
 use crate::fixture::GENEROUS;
 use crate::support::connect_all;

@@ -16,8 +16,9 @@ local action = table.remove(ARGV)
 local count = tonumber(table.remove(ARGV))
 local ledger = table.remove(KEYS)
 
-local name, reader = ' ' .. ARGV[1]:gsub(' ', '_') .. ':', '^ shared%-%x+:$'
-local is_reader, takes, drops, texts = name:find(reader), action == 'take', action == 'drop', {}
+-- A reader's name has exactly 32 digits. Any other token that starts alike is an exclusive holder's.
+local name, reader = ' ' .. ARGV[1]:gsub(' ', '_') .. ':', '^ shared%-[%da-f]+:$'
+local is_reader, takes, drops, texts = #name == 41 and name:find(reader), action == 'take', action == 'drop', {}
 
 if not (ledger_time or drops) then
   local time = redis.call('TIME')
@@ -28,7 +29,7 @@ end
 for i = 1, takes and count or 0 do
   texts[i] = redis.call('HGET', ledger, KEYS[i]) or ''
   for other, deadline in texts[i]:gmatch('( [^ ]*:)(%d+)') do
-    if is_reader and other:find(reader) then
+    if is_reader and #other == 41 and other:find(reader) then
       break
     elseif other ~= name and deadline - ledger_time > 0 then
       return count > 1 and i
@@ -48,8 +49,20 @@ end
 for i = 1, count do
   local key = KEYS[i]
   local text = texts[i] or redis.call('HGET', ledger, key) or ''
-  local from, to = text:find(name, 1, true)
-  local old = from and text:match('%d*', to + 1)
+
+  -- A name also starts the entries of longer tokens: ` a:` starts ` a:1:DEADLINE`.
+  local from, to, old = 0
+  repeat
+    from, to = text:find(name, from + 1, true)
+    old = from and text:match('[^ ]*', to + 1)
+  until not (old and old:find(':'))
+
+  -- A token that differs only in spaces and underscores has the same name. The key tells them apart.
+  local holder = drops and old and reply == 0 and redis.pcall('GET', key)
+  if type(holder) == 'string' and ' ' .. holder:gsub(' ', '_') .. ':' == name then
+    old = nil
+  end
+
   if old then
     text = text:sub(1, from - 1) .. text:sub(to + #old + 1)
   end

@@ -10,6 +10,9 @@ use redis::Cmd;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// Some of them look alike in the ledger, or like a reader's.
+const TOKENS: [&str; 5] = ["one", "one:1", "two words", "two_words", "shared-1"];
+
 /// One wrapped call, of the `operation` with this number.
 fn random_call(draw: &mut Draw, operation: u64, kind: Kind, is_set: bool) -> Cmd {
     let names = match is_set {
@@ -19,7 +22,7 @@ fn random_call(draw: &mut Draw, operation: u64, kind: Kind, is_set: bool) -> Cmd
     let keys = keys(names);
     let token = match kind {
         Kind::Shared => kind.mark(Token::from_random_bytes([draw.of(&[1, 2, 3]); 16])),
-        _ => Token::from_text(draw.of(&["one", "two words", "three:3"])),
+        _ => Token::from_text(draw.of(&TOKENS)),
     };
     let ttl = draw.of(&[40_000, 80_000]);
     let primitive = primitive_for(kind, &keys, operation == 0);
