@@ -192,8 +192,17 @@ class Deployment:
         return self.name(resource) if self._case["masters"] == "three" else NAMESPACE + resource
 
     def counters_agree(self, resource: str) -> bool:
-        key = f"quorumlock:fence:{NAMESPACE}{resource}"
-        return len({master.admin.get(key) for master in self.masters}) == 1
+        """In bounded storage a counter expires, and a floor keeps its value.
+
+        All floors count, so `resource` must be the only fenced one.
+        """
+
+        def last_token(master: Server) -> int:
+            floors = master.admin.keys("quorumlock:floor:[0-9]*")
+            values = master.admin.mget(f"quorumlock:fence:{NAMESPACE}{resource}", *floors)
+            return max(int(value or 0) for value in values)
+
+        return len(set(map(last_token, self.masters))) == 1
 
     @contextlib.contextmanager
     def event(self, event: Event) -> Iterator[None]:
