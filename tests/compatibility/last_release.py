@@ -100,11 +100,6 @@ def combine(release: str) -> dict[str, File]:
         for member in archive:
             if RELEASED.fullmatch(member.name) and (stream := archive.extractfile(member)):
                 files[member.name] = File(unless_left_out(member.name, stream.read()), member.mode)
-
-    # The release's tests look for the examples' binaries where an older Cargo put them.
-    name = "tests/redlock/examples.rs"
-    content = files[name].content.replace(b"ancestors().nth(2)", b"ancestors().nth(5)")
-    files[name] = File(content, files[name].mode)
     return files
 
 

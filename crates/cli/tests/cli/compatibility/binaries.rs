@@ -4,7 +4,7 @@ use super::groups::{PREFIX, under_released_acls, with_prefix};
 use super::stored::MONTHLY;
 use super::{as_user, fleet_with_users, released};
 use crate::support::{Said, bare, output, run, undeclared, words};
-use quorumlock_masters::{Cluster, Fleet, Group};
+use quorumlock_masters::{Cluster, Fleet, Group, Server};
 use std::fs;
 use std::process::Command;
 
@@ -103,13 +103,22 @@ fn release_binary_and_this_one_accept_each_others_first_markers() {
             report["fence"].as_u64().unwrap()
         };
 
+        let clock_floor = |server: &Server| {
+            let record = String::from_utf8(server.get("quorumlock:repair")?).unwrap();
+            record.contains(";floor ").then_some(record)
+        };
+
+        // The first client needs only a quorum, so one master may get its floor later.
         let start = token(first);
-        let next = [token(second), token(first), token(second)];
-        assert!(
-            start < next[0] && next.is_sorted_by(|a, b| a < b),
-            "{start} {next:?}"
-        );
-        assert!(start > 1 || next == [2, 3, 4], "{next:?}");
+        let floors = fleet.iter().filter_map(|it| Some((it, clock_floor(it)?)));
+        let floors = Vec::from_iter(floors);
+        assert!(floors.len() >= 2);
+
+        let tokens = [start, token(second), token(first), token(second)];
+        assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+        for (server, floor) in floors {
+            assert_eq!(clock_floor(server), Some(floor));
+        }
     }
 }
 

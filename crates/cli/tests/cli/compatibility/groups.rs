@@ -10,7 +10,7 @@ use std::slice;
 pub(super) const PREFIX: &str = "{locks}:";
 
 /// With `strict`, a group votes only if it was admitted or its records say so.
-fn on_group(binary: Command, url: &str, line: &str) -> Said {
+pub(super) fn on_group(binary: Command, url: &str, line: &str) -> Said {
     with_prefix(binary, url, PREFIX, line)
 }
 

@@ -6,6 +6,8 @@
 mod binaries;
 #[path = "../../../../../tests/compatibility/dump.rs"]
 mod dump;
+mod evictions;
+mod first_markers;
 mod groups;
 mod interface;
 #[cfg(feature = "postgres")]
@@ -14,6 +16,7 @@ mod prefixed;
 mod recovery;
 mod stored;
 mod upgrade;
+mod without_info;
 
 use crate::support::{program, words};
 use quorumlock_masters::{Fleet, Server, ServerBuilder};
