@@ -1,5 +1,5 @@
-//! Generates a seed's variation. The first seeds are [planned](super::planned), and the others are
-//! random.
+//! Generates a seed's variation. The first seeds are [known](super::known) or
+//! [planned](super::planned), and the others are random.
 //!
 //! A *bare quorum* is a client that reaches a majority of its masters and no more, so that one lost
 //! key is enough for a second holder. Random cuts rarely produce one.
@@ -25,7 +25,14 @@ pub(super) type TriggerKeys = Vec<(&'static str, String)>;
 impl Variations<'_> {
     /// A seed's changes, in groups that can be dropped independently.
     pub(super) fn draw(&self, seed: u64) -> Vec<Vec<Override>> {
-        let groups = match self.planned(seed) {
+        // A known counterexample takes the first seed, and moves every other variation up by one.
+        let (chosen, seed) = match self.known_counterexample() {
+            Some(changes) if seed == 0 => (Some(changes), seed),
+            Some(_) => (self.planned(seed - 1), seed - 1),
+            None => (self.planned(seed), seed),
+        };
+
+        let groups = match chosen {
             Some(changes) => changes.into_iter().map(|change| vec![change]).collect(),
             None => self.random(seed),
         };

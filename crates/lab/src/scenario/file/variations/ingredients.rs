@@ -3,7 +3,8 @@
 //! A bare quorum takes a cut link, so the classes for crashes and pauses have none.
 //!
 //! Invariants: any value of one ingredient goes with any value of another, and a class offers only
-//! faults of its own kind. To close a gap in the search, add a value here, never a single case.
+//! faults of its own kind. To close a gap in the search, add a value here. A single case belongs
+//! in `known`, and only if it takes a disabled rule.
 
 use super::aim::Roles;
 use super::{FaultClass, Variations};

@@ -1,15 +1,16 @@
 //! Searches one scenario's neighbourhood: the same settings under other timings and faults.
 //!
 //! A variation is a list of overrides, so every counterexample can be replayed with `--set`.
-//! `ingredients` lists the combinations to try first, `planned` builds them, and `draw` adds random
-//! variations. `aim` times their rivals, `deadline` their holders' work, and `class` gives a verdict
-//! for one kind of fault at a time.
+//! `known` has the counterexamples to try first. `ingredients` lists the combinations that follow,
+//! `planned` builds them, and `draw` adds random variations. `aim` times their rivals, `deadline`
+//! their holders' work, and `class` gives a verdict for one kind of fault at a time.
 
 mod aim;
 mod class;
 mod deadline;
 mod draw;
 mod ingredients;
+mod known;
 mod planned;
 #[cfg(test)]
 mod tests;

@@ -54,17 +54,6 @@ const CHANGED: [&str; 40] = [
     "once-per masters=5 persistence=always",
 ];
 
-/// The rows with a green claim that the long search breaks. There may be five at most.
-const EXCEPTIONS: [(&str, FaultClass); 3] = [
-    // It takes a bare quorum and a request that is stranded for just the right time.
-    ("late-undo-same-token", FaultClass::Network),
-    // The restart only loses a request. It also takes a bare quorum, and a rival that arrives just
-    // as that cut ends and the late replies count.
-    ("kleppmann-5-asking", FaultClass::Restart),
-    // The disabled rule causes so many extensions that the brief search runs out of events.
-    ("short-extension", FaultClass::Pause),
-];
-
 /// A built-in scenario with the changes that follow its name.
 fn load(line: &str) -> ScenarioFile {
     let mut words = line.split(' ');
@@ -134,6 +123,23 @@ fn an_extension_that_outlasts_a_delayed_restart_is_found() {
 
     let row = load(delayed).examine_briefly(FaultClass::Own);
     assert_eq!(row.verdict, Verdict::Upheld, "{}", row.description);
+}
+
+#[test]
+fn a_known_counterexample_breaks_its_row_in_the_first_run() {
+    for (name, class) in [
+        ("late-undo-same-token", FaultClass::Network),
+        ("kleppmann-5-asking", FaultClass::Restart),
+        ("short-extension", FaultClass::Pause),
+    ] {
+        for seed in 2..6 {
+            let file = load(&format!("{name} seed={seed}"));
+            let row = file.examine(class, &|found| found.histories == 0);
+            for result in &row.claims {
+                assert_eq!(result.verdict, Verdict::Broken, "{name}: {result:?}");
+            }
+        }
+    }
 }
 
 #[test]
@@ -209,5 +215,5 @@ fn no_claim_is_green_in_a_brief_search_if_a_long_one_breaks_it() {
         let results = threads.into_iter().map(|thread| thread.join().unwrap());
         results.flatten().collect()
     });
-    assert_eq!(missed, EXCEPTIONS);
+    assert_eq!(missed, []);
 }
