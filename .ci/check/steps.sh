@@ -15,6 +15,8 @@ lab=(--profile simulation -p quorumlock-lab --lib)
 histories=(--profile histories -p quorumlock --features testing --lib)
 # A workspace of its own, which only `wide_python` compiles.
 axum=(--manifest-path crates/python/tests/applications/axum/Cargo.toml)
+# Another, which only the part `speed` compiles.
+benches=(--manifest-path benches/rust/Cargo.toml)
 
 # Fails also if the filter matches no test.
 cargo_test() {
@@ -70,7 +72,7 @@ step_filters() {
 
 step_format() {
   cargo fmt --all --check
-  cargo fmt --manifest-path benches/comparison/Cargo.toml --check
+  cargo fmt "${benches[@]}" --check
   cargo fmt "${axum[@]}" --check
 }
 step_clippy() { cargo clippy "${all[@]}" --all-targets -- -D warnings; }
@@ -123,7 +125,7 @@ step_minimal_features() {
 # Any warning is an error, but for these: tests and an example are left out on purpose, there is no
 # public URL, and a package on its own lacks the other members and their TOML parser, which the profiles name.
 package() {
-  cargo package --workspace --exclude quorumlock-bench --exclude quorumlock-python --exclude quorumlock-playground --allow-dirty "$@" 2>&1 | tee "$state/packages"
+  cargo package --workspace --exclude quorumlock-python --exclude quorumlock-playground --allow-dirty "$@" 2>&1 | tee "$state/packages"
   ! grep '^warning' "$state/packages" | grep -vE '^warning: (ignoring (test|example .payment.) |manifest has no documentation, homepage|profile package spec .(quorumlock-|toml_))'
 }
 step_packages() { package --no-verify; }
@@ -154,7 +156,7 @@ parts=(
   'laboratory: simulations searches playground'
   'random: client_search wide_properties fuzzing'
   'mutations: planted_mutations'
-  'speed: benchmarks comparison lone distant grey allocations rslock_report_card python_benchmark steady_loads'
+  'speed: rust_benchmarks python_benchmarks rslock_report_card'
   'packaging: no_crypto_provider book python_installs image each_feature verified_packages dependencies'
   'platforms: workflows platforms arm64'
   'newcomer: debian'
@@ -233,8 +235,6 @@ step_verified_packages() {
   tests/repository/guide_builds.py "${CARGO_TARGET_DIR:-target}/package/quorumlock-$version"
 }
 step_python_installs() { crates/python/dev installs; }
-step_python_benchmark() { crates/python/dev bench --check; }
-step_steady_loads() { crates/python/dev loads; }
 
 step_platforms() { tests/platforms/run 2>&1 | tee -a "$state/results"; }
 step_arm64() { tests/platforms/run arm64 2>&1 | tee -a "$state/results"; }
@@ -281,19 +281,14 @@ step_client_search() {
   QUORUMLOCK_SEEDS=$first..$((first + 20000)) cargo_test "${histories[@]}" _pass_every_check -- --nocapture
 }
 
-step_benchmarks() { cargo bench --no-fail-fast -p quorumlock-bench -- --check; }
-
-# A workspace of its own, so that the libraries it measures stay out of our lock file.
-comparison=(--manifest-path benches/comparison/Cargo.toml)
-step_comparison() { cargo run --release "${comparison[@]}" -- --check; }
-step_lone() { cargo run --release "${comparison[@]}" --bin lone -- --check; }
-step_distant() { cargo run --release "${comparison[@]}" --features postgres --bin distant -- --check; }
-step_grey() { cargo run --release "${comparison[@]}" --bin grey -- --check; }
-step_allocations() { cargo run --release "${comparison[@]}" --bin allocations -- --check; }
+step_rust_benchmarks() {
+  cargo clippy --locked "${benches[@]}" -- -D warnings
+  cargo run --release "${benches[@]}" -- --check
+}
+step_python_benchmarks() { crates/python/dev bench --check; }
 step_rslock_report_card() {
-  cargo clippy "${comparison[@]}" --all-features -- -D warnings
-  cargo build --release "${comparison[@]}" --bin rslock-driver
-  cargo run --release -- study client -- "${CARGO_TARGET_DIR:-benches/comparison/target}/release/rslock-driver"
+  cargo build --release "${benches[@]}" --bin rslock-driver
+  cargo run --release -- study client -- "${CARGO_TARGET_DIR:-benches/rust/target}/release/rslock-driver"
 }
 
 step_wide_properties() {

@@ -1,4 +1,4 @@
-//! Loads that last, under a role limit of 20. `crates/python/dev loads` has many more.
+//! Loads that last, under a role limit of 20. `benches/python/steady.py` measures larger ones.
 
 use crate::pool::{assert_never_full, limited_role};
 use crate::support::secs;

@@ -1,6 +1,6 @@
 //! Timeouts and deadlines: silent masters, ties, bounded waits and loss notification.
 //!
-//! Latency is measured in `crates/bench`, not here.
+//! Latency is measured in `benches/rust`, not here.
 
 mod cycles;
 mod holding;
