@@ -21,7 +21,7 @@ pub(crate) struct Load<'a> {
     pub(crate) rounds: usize,
 }
 
-/// A client in a comparison: its title, and the Redis servers whose work is counted.
+/// A client in a comparison: its title, and its Redis servers if CPU time is to be printed.
 pub(crate) struct Side<'a, C>(
     pub(crate) &'a str,
     pub(crate) &'a C,
@@ -56,12 +56,18 @@ impl Figures {
         }
     }
 
-    fn print(self, title: &str, decimals: usize) {
-        println!(
-            "  {title:<16} cycles/s {:>7.decimals$}, µs: acquire p50 {:>6.decimals$}, \
-             CPU per cycle: client {:>5.decimals$}, servers {:>5.decimals$}",
-            self.rate, self.acquire_p50, self.client_cpu, self.server_cpu
+    fn print(self, title: &str, decimals: usize, with_cpu: bool) {
+        print!(
+            "  {title:<16} cycles/s {:>7.decimals$}, µs: acquire p50 {:>6.decimals$}",
+            self.rate, self.acquire_p50
         );
+        if with_cpu {
+            print!(
+                ", CPU per cycle: client {:>5.decimals$}, servers {:>5.decimals$}",
+                self.client_cpu, self.server_cpu
+            );
+        }
+        println!();
     }
 }
 
@@ -92,10 +98,11 @@ impl Load<'_> {
             }
         }
 
+        let with_cpu = !ours.2.is_empty();
         let ratios = Figures::medians(&pairs, |[ours, theirs]| ours / theirs);
-        Figures::medians(&pairs, |[ours, _]| ours).print(ours.0, 0);
-        Figures::medians(&pairs, |[_, theirs]| theirs).print(theirs.0, 0);
-        ratios.print("ratio", 2);
+        Figures::medians(&pairs, |[ours, _]| ours).print(ours.0, 0, with_cpu);
+        Figures::medians(&pairs, |[_, theirs]| theirs).print(theirs.0, 0, with_cpu);
+        ratios.print("ratio", 2, with_cpu);
         ratios
     }
 
