@@ -56,12 +56,8 @@ mod members;
 mod moment;
 mod occupancy;
 mod period;
-#[cfg(feature = "client")]
-mod punctuality;
 mod readers;
 mod release;
-#[cfg(feature = "client")]
-mod reply_timer;
 #[cfg(feature = "client")]
 mod retention;
 mod rival;
@@ -106,7 +102,6 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 // | FencedRound    | one fenced attempt        | the fencing tokens, and whether a second round is needed |
 // | Latency*       | one master                | whether it is too slow for a waiter to wait for          |
 // | PeriodCheck    | one periodic job          | whether it has run, and when to record it                |
-// | Punctuality*   | one master                | whether to report it as erratic                          |
 // | ReleaseTracker | one wait                  | whether release notifications trigger an attempt         |
 // | Restoration    | one lost counter          | its new value, or that tokens may repeat                 |
 // | RivalCheck     | one group                 | whether its primary may have been replaced               |
@@ -169,11 +164,7 @@ pub(crate) use period::PeriodStart;
 #[cfg(feature = "client")]
 pub(crate) use period::{PeriodRecord, PeriodStep, next_period_start, witness_since};
 #[cfg(feature = "client")]
-pub(crate) use punctuality::{Punctuality, Timing};
-#[cfg(feature = "client")]
 pub(crate) use readers::holder_of;
-#[cfg(feature = "client")]
-pub(crate) use reply_timer::ReplyTimer;
 #[cfg(feature = "client")]
 pub(crate) use retention::Retention;
 #[cfg(feature = "client")]

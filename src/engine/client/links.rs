@@ -6,7 +6,7 @@ use super::{Link, Voter};
 use crate::answer::Answer;
 use crate::engine::shared::{Advisory, Settings};
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{Members, Moment, Punctuality, Slowness, Verdict, probe_master};
+use crate::quorum::{Latency, Members, Moment, Slowness, Verdict, probe_master};
 use crate::telemetry::{MasterHealth, Telemetry};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -192,10 +192,10 @@ impl Links {
         self.slowness(self.usable(now), now).slow
     }
 
-    /// Reports the replies that were overdue while the other masters were prompt.
+    /// Reports the unexplained waits that have ended, and whether the other masters were prompt.
     pub(super) fn report_overdue(&mut self, now: Moment) {
         for master in 0..self.len() {
-            let Some(sent_at) = self[master].punctuality.poll_unjudged() else {
+            let Some(sent_at) = self[master].unexplained_since.take() else {
                 continue;
             };
 
@@ -203,13 +203,9 @@ impl Links {
             let others = self
                 .iter()
                 .filter(|link| link.index != master && link.is_responsive())
-                .map(|link| (&link.punctuality, link.reply_timer.is_overdue()));
-            if Punctuality::were_prompt(others, sent_at, now) {
-                let link = &mut self[master];
-                link.punctuality.handle_overdue(now);
-                link.health.set_erratic(link.punctuality.is_erratic());
-                link.health.count_overdue();
-            }
+                .map(|link| &link.latency);
+            let is_alone = Latency::were_prompt(others, sent_at, now);
+            self[master].health.handle_overdue(is_alone, now);
         }
     }
 

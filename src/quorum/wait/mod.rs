@@ -43,8 +43,8 @@
 //!
 //! `quorum/latency.rs` decides the first two from past replies, and `quorum/silence.rs` the others.
 //!
-//! In the log and the metrics, *erratic* has a second meaning: replies were overdue for about a minute.
-//! `quorum/punctuality.rs` decides that. It is kept apart, since reporting must not steer waiters.
+//! The log and the metrics call a master erratic only after about a minute, and only if the fault is
+//! its own. `telemetry/streak.rs` derives that from `Latency`.
 //!
 //! # Tests
 //! The laboratory runs `Waiting`, but neither `Waiter` nor `Latency`. After a change to those, run
