@@ -10,7 +10,7 @@
 //! * [`Group`], [`SentinelGroup`] and [`Cluster`]: replicated servers that fail over on request;
 //! * [`ClientProcess`]: a client that can be paused;
 //! * [`Relay`]: a TCP proxy that logs requests and can delay, hold or drop traffic;
-//! * [`ScriptedMaster`]: a real server behind a proxy that replaces chosen replies;
+//! * [`ScriptedMaster`]: a real server behind a relay that replaces chosen replies;
 //! * [`Postgres`], [`Database`], [`PgBouncer`] and [`Pgpool`]: a PostgreSQL server and its poolers;
 //! * [`local`]: throwaway masters that outlive the process that started them.
 //!
@@ -75,7 +75,7 @@ pub use relay::{Answer, Close, Connections, Exchange, Relay, Rule};
 pub use replicated::{Cluster, Group, Migration, SentinelGroup};
 pub use resp::{CommandParser, Reply};
 #[cfg(feature = "testing")]
-pub use scripted::{ConnectFault, Fault, FaultRule, RuleId, ScriptCall, ScriptedMaster, Store};
+pub use scripted::{ConnectFault, Fault, FaultRule, RuleId, ScriptedMaster};
 pub use server::Server;
 pub use start::{ServerBuilder, StartError, TlsFiles};
 pub use wallclock::Shift;

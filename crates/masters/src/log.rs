@@ -64,15 +64,15 @@ impl RequestLog {
         }
     }
 
-    pub(crate) fn note(&mut self, connection: u64, args: Vec<Vec<u8>>) {
+    pub(crate) fn note(&mut self, connection: u64, args: Vec<Vec<u8>>) -> &Request {
         let (seq, at) = (self.next, self.elapsed());
         self.next += 1;
-        self.requests.push(Request {
+        self.requests.push_mut(Request {
             seq,
             connection,
             at,
             args,
-        });
+        })
     }
 
     pub(crate) fn elapsed(&self) -> Duration {

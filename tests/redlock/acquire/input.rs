@@ -45,7 +45,9 @@ impl Watched {
                 .map(Request::text)
                 .collect();
             assert!(foreign.is_empty(), "{foreign:?}");
-            assert!(eventually(SHORTLY, || master.keys().is_empty()));
+
+            let keys = || master.server().command(&["KEYS", "*"]).unwrap().text();
+            assert!(eventually(SHORTLY, || keys().as_bytes() == MARKER));
         }
     }
 }

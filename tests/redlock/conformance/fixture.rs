@@ -25,7 +25,7 @@ pub(crate) enum Imitation {
 #[expect(clippy::large_enum_variant, reason = "one value per test")]
 enum Masters {
     Servers(Fleet),
-    Scripted(Vec<ScriptedMaster>),
+    Scripted(#[expect(dead_code, reason = "they stop when dropped")] Vec<ScriptedMaster>),
     #[cfg(feature = "testing")]
     InMemory(quorumlock::InMemory),
 }
@@ -247,15 +247,7 @@ impl Fixture {
     /// Stores a list under the resource's key.
     pub(crate) fn set_other_type(&self, masters: impl Iterator<Item = usize>, resource: &str) {
         for master in masters {
-            let key = self.key(resource);
-            match &self.masters {
-                Masters::Servers(_) => drop(self.call(master, &[b"RPUSH".as_slice(), &key, b"x"])),
-                #[cfg(feature = "testing")]
-                Masters::InMemory(_) => drop(self.call(master, &[b"RPUSH".as_slice(), &key, b"x"])),
-                Masters::Scripted(masters) => {
-                    masters[master].with_store(|store| store.set_other_type(&key))
-                }
-            }
+            self.call(master, &[b"RPUSH".as_slice(), &self.key(resource), b"x"]);
         }
     }
 

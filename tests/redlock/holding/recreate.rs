@@ -185,7 +185,7 @@ async fn a_second_heal_does_not_survive_the_release() {
     // Both extensions find the key missing; then each SET is delayed, the second behind the first.
     third.reply_to("EVAL", Fault::Delay(ms(100)));
     third.reply_to("SET", Fault::Delay(ms(100)));
-    third.with_store(|store| store.del(b"a"));
+    third.server().command(&["DEL", "a"]).unwrap();
     tokio::try_join!(guard.extend(ms(20_000)), guard.extend(ms(20_000))).unwrap();
     assert!(
         eventually(PROMPTLY, || third.exists("a")),

@@ -58,7 +58,7 @@ async fn case_10_one_failed_extension_does_not_end_the_watchdog() {
     }
     // From here on, only a delete removes the key in time.
     for master in &masters {
-        master.with_store(|store| store.pexpire(b"a", ms(60_000)));
+        master.server().command(&["EXPIRE", "a", "60"]).unwrap();
     }
     release_with_retry(&guard).await;
     no_key(&masters);

@@ -152,7 +152,8 @@ async fn a_forget_that_fails_leaves_the_record() {
 
         server[0].command(&["SET", RECORD, "86400000"]).unwrap();
         for master in &refusing {
-            master.with_store(|store| store.set(RECORD.as_bytes(), b"86400000", None));
+            let record = ["SET", RECORD, "86400000"];
+            master.server().command(&record).unwrap();
             master.rule(FaultRule::on(command, Fault::error("ERR no")).containing(RECORD));
         }
 

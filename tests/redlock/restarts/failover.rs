@@ -5,7 +5,7 @@
 use super::{SHORT_MAX_TTL, command, faults, is_quarantined, secs, settings, until};
 use crate::fixture::{GENEROUS, connect_all_with, connect_with};
 use quorumlock::{FaultKind, Membership, Redlock, Released, Restarts};
-use quorumlock_masters::{Fleet, Network, Reply, ScriptedMaster, Server, eventually};
+use quorumlock_masters::{Fault, FaultRule, Fleet, Network, ScriptedMaster, Server, eventually};
 
 pub(super) fn pair() -> Fleet {
     Fleet::with(2, |_| {
@@ -192,10 +192,8 @@ async fn a_stale_primary_outlasts_the_quarantine() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarts_are_detected_where_scripts_may_not_call_info() {
     let master = ScriptedMaster::start();
-    master.on_script(
-        |text| text.contains("INFO"),
-        |_, _| Reply::Error("ERR This Redis command is not allowed from script".into()),
-    );
+    let refusal = Fault::error("ERR This Redis command is not allowed from script");
+    master.rule(FaultRule::on("EVAL", refusal).containing("INFO"));
     let before = connect_with(settings([master.url()], secs(60))).await;
     assert_eq!(before.memberships(), [Membership::Member]);
     master.set_info("run_id", "restarted");

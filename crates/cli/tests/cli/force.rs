@@ -1,7 +1,6 @@
 //! `release --force` deletes our own locks, and nothing else.
 
 use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster, Server};
-use std::time::Duration;
 
 use crate::support::{copy_to_all, on, on_urls, output, words};
 
@@ -94,8 +93,8 @@ fn nothing_is_deleted_without_a_quorum() {
 
 fn master_with_lock() -> ScriptedMaster {
     let master = ScriptedMaster::start();
-    let ttl = Some(Duration::from_secs(900));
-    master.with_store(|store| store.set(b"k", TOKEN.as_bytes(), ttl));
+    let set = ["SET", "k", TOKEN, "EX", "900"];
+    master.server().command(&set).unwrap();
     master
 }
 

@@ -10,6 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use super::pipe::pipe;
+use super::protocol::Connection;
 use super::rules::{Close, Direction, Rules, Shared};
 use crate::lock;
 
@@ -68,7 +69,7 @@ fn stop_listening(listener: TcpListener) {
 
 async fn connection(
     id: u64,
-    client: TcpStream,
+    mut client: TcpStream,
     shared: Arc<Shared>,
     rules: watch::Receiver<Rules>,
 ) {
@@ -90,14 +91,33 @@ async fn connection(
         target = TcpStream::connect(address) => target,
         how = &mut cut => { close(&client, how); return },
     };
-    let Ok(target) = target else {
+    let no_delay = |target: TcpStream| -> io::Result<TcpStream> {
+        client.set_nodelay(true)?;
+        target.set_nodelay(true)?;
+        Ok(target)
+    };
+    let Ok(mut target) = target.and_then(no_delay) else {
         close(&client, Close::Reset);
         return;
     };
-    let how = tokio::select! {
-        ended = forward(id, &client, &target, &shared, &rules, open) => ended.unwrap_or(Close::Finish),
-        how = &mut cut => how,
-        never = strand(id, &client, rules.clone()) => match never {},
+
+    let how = if let Some(protocol) = &shared.protocol {
+        let connection = Connection {
+            id,
+            client: &mut client,
+            server: &mut target,
+            log: &shared.log,
+        };
+        tokio::select! {
+            () = protocol.serve(connection) => Close::Finish,
+            how = &mut cut => how,
+        }
+    } else {
+        tokio::select! {
+            ended = forward(id, &client, &target, &shared, &rules, open) => ended.unwrap_or(Close::Finish),
+            how = &mut cut => how,
+            never = strand(id, &client, rules.clone()) => match never {},
+        }
     };
     close(&client, how);
     close(&target, how);
@@ -125,10 +145,6 @@ async fn forward(
     rules: &watch::Receiver<Rules>,
     open: Open,
 ) -> Option<Close> {
-    let no_delay = |stream: &TcpStream| -> io::Result<()> { stream.set_nodelay(true) };
-    if no_delay(client).and_then(|()| no_delay(target)).is_err() {
-        return Some(Close::Reset);
-    }
     let requests = pipe(
         id,
         client,

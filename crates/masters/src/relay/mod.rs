@@ -2,7 +2,7 @@
 //!
 //! It has its own thread and runtime, so it serves blocking and async tests, even while the test's
 //! runtime is blocked. It delays, holds and drops bytes and closes connections, but never modifies
-//! bytes or interprets commands.
+//! bytes or interprets commands. For that, the scripted master gives its relay a [`Protocol`].
 //!
 //! Invariants:
 //! 1. Each direction of a connection preserves byte order under any rules.
@@ -12,6 +12,7 @@
 mod accept;
 mod answers;
 mod pipe;
+mod protocol;
 mod rules;
 
 use std::io;
@@ -24,6 +25,9 @@ use tokio::runtime;
 use tokio::sync::watch;
 
 pub use self::answers::{Answer, Exchange};
+pub(crate) use self::protocol::Protocol;
+#[cfg(feature = "testing")]
+pub(crate) use self::protocol::{Connection, Serving};
 pub use self::rules::{Close, Connections, Rule};
 use self::rules::{Rules, Shared};
 use crate::clock::{eventually, poll};
@@ -59,13 +63,20 @@ impl Relay {
     /// # Errors
     /// There is no free port, or no thread or runtime could be created.
     pub fn try_to(target: SocketAddr) -> io::Result<Self> {
+        Self::start(target, None)
+    }
+
+    pub(crate) fn start(
+        target: SocketAddr,
+        protocol: Option<Arc<dyn Protocol>>,
+    ) -> io::Result<Self> {
         let (listener, port) = free_listener().ok_or_else(|| io::Error::other("no free port"))?;
         listener.set_nonblocking(true)?;
         let runtime = runtime::Builder::new_current_thread()
             .enable_io()
             .enable_time()
             .build()?;
-        let shared = Arc::new(Shared::new(target));
+        let shared = Arc::new(Shared::new(target, protocol));
         let (rules, watched) = watch::channel(Rules::default());
         let served = Arc::clone(&shared);
         let thread = std::thread::Builder::new()

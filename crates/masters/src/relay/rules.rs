@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::answers::Answers;
+use super::protocol::Protocol;
 use crate::lock;
 use crate::log::RequestLog;
 
@@ -95,6 +96,7 @@ pub(super) struct ConnectionTable {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) target: Mutex<SocketAddr>,
+    pub(super) protocol: Option<Arc<dyn Protocol>>,
     pub(super) log: Mutex<RequestLog>,
     pub(super) answers: Mutex<Answers>,
     pub(super) connections: Mutex<ConnectionTable>,
@@ -104,9 +106,10 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(target: SocketAddr) -> Self {
+    pub(super) fn new(target: SocketAddr, protocol: Option<Arc<dyn Protocol>>) -> Self {
         Self {
             target: Mutex::new(target),
+            protocol,
             log: Mutex::new(RequestLog::start()),
             answers: Mutex::default(),
             connections: Mutex::default(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::log::Request;
 use crate::resp::Reply;
 
 /// A faulty response to a command.
@@ -40,7 +41,6 @@ pub struct FaultRule {
     /// In upper case; `None` matches every command.
     command: Option<String>,
     containing: Option<Vec<u8>>,
-    skip: u64,
     times: u64,
     pub(super) after_effect: bool,
     pub(super) fault: Fault,
@@ -48,7 +48,7 @@ pub struct FaultRule {
 }
 
 impl FaultRule {
-    /// Applies the fault to every call of `command` instead of executing it. EVAL includes EVALSHA.
+    /// Applies the fault to every call of `command` instead of executing it.
     #[must_use]
     pub fn on(command: &str, fault: Fault) -> Self {
         Self {
@@ -63,7 +63,6 @@ impl FaultRule {
         Self {
             command: None,
             containing: None,
-            skip: 0,
             times: u64::MAX,
             after_effect: false,
             fault,
@@ -71,7 +70,7 @@ impl FaultRule {
         }
     }
 
-    /// Matches only if an argument or the script's text contains these bytes.
+    /// Matches only if an argument, such as a script's text, contains these bytes.
     #[must_use]
     pub fn containing(mut self, bytes: impl AsRef<[u8]>) -> Self {
         self.containing = Some(bytes.as_ref().to_vec());
@@ -85,13 +84,6 @@ impl FaultRule {
         self
     }
 
-    /// Skips the first `count` matches.
-    #[must_use]
-    pub fn skip(mut self, count: u64) -> Self {
-        self.skip = count;
-        self
-    }
-
     /// Executes the command first, so that only its reply is affected.
     #[must_use]
     pub fn after_effect(mut self) -> Self {
@@ -99,33 +91,13 @@ impl FaultRule {
         self
     }
 
-    /// Returns whether the rule triggers on this command, and updates its counters.
-    pub(super) fn triggers(&mut self, name: &str, args: &[Vec<u8>], script: Option<&str>) -> bool {
-        let named = self
-            .command
-            .as_ref()
-            .is_none_or(|wanted| wanted == name || (wanted == "EVAL" && name == "EVALSHA"));
-        if !named || !self.contained(args, script) || self.times_triggered >= self.times {
-            return false;
-        }
-        if self.skip > 0 {
-            self.skip -= 1;
-            return false;
-        }
-        self.times_triggered += 1;
-        true
-    }
-
-    fn contained(&self, args: &[Vec<u8>], script: Option<&str>) -> bool {
-        let Some(wanted) = self
-            .containing
-            .as_deref()
-            .filter(|wanted| !wanted.is_empty())
-        else {
-            return true;
-        };
-        let has = |bytes: &[u8]| bytes.windows(wanted.len()).any(|part| part == wanted);
-        args.iter().any(|arg| has(arg)) || script.is_some_and(|text| has(text.as_bytes()))
+    /// Returns whether the rule triggers on this command, and counts that.
+    pub(super) fn triggers(&mut self, request: &Request) -> bool {
+        let triggers = self.command.iter().all(|name| *name == request.name())
+            && self.containing.iter().all(|bytes| request.mentions(bytes))
+            && self.times_triggered < self.times;
+        self.times_triggered += u64::from(triggers);
+        triggers
     }
 }
 

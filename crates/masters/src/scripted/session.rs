@@ -1,192 +1,175 @@
 //! One connection of a scripted master: logs each command, then executes it or applies a fault.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::io::{self, Cursor, ErrorKind};
+use std::sync::Mutex;
 
-use super::answer::answer;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::sleep;
+
+use super::Script;
 use super::fault::{ConnectFault, Fault};
-use super::state::{Peer, State};
-use super::upstream::Upstream;
-use crate::clock::pause;
+use super::identity::Handling;
 use crate::lock;
-use crate::resp::CommandParser;
+use crate::log::Request;
+use crate::relay::{Connection, Protocol, Serving};
+use crate::resp::{CommandParser, Reply};
 
-/// The write timeout, so that a client that does not read cannot block others for long.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
-
-struct Session {
-    id: u64,
-    socket: TcpStream,
-    writer: Arc<Mutex<TcpStream>>,
-    state: Arc<Mutex<State>>,
-    /// Commands are logged but neither executed nor answered.
-    silent: bool,
+struct Session<'a> {
+    connection: Connection<'a>,
+    script: &'a Mutex<Script>,
+    /// What the server has sent, and the client has not got.
+    received: Vec<u8>,
+    is_resp3: bool,
+    /// Commands are logged, but neither executed nor answered.
+    is_silent: bool,
 }
 
-/// Whether the connection stays open.
-#[derive(PartialEq, Eq)]
-enum Next {
-    Go,
-    Close,
+impl Protocol for Mutex<Script> {
+    fn serve<'a>(&'a self, connection: Connection<'a>) -> Serving<'a> {
+        let session = Session {
+            connection,
+            script: self,
+            received: Vec::new(),
+            is_resp3: false,
+            is_silent: false,
+        };
+        Box::pin(async { drop(session.run().await) })
+    }
 }
 
-/// Serves the client on a new thread. Returns the socket if setup fails.
-pub(super) fn start(
-    client: TcpStream,
-    server: SocketAddr,
-    state: Arc<Mutex<State>>,
-) -> Result<(), TcpStream> {
-    let ready = client
-        .set_nodelay(true)
-        .and_then(|()| client.set_write_timeout(Some(WRITE_TIMEOUT)));
-    let (Ok(()), Ok(writer), Ok(socket)) = (ready, client.try_clone(), client.try_clone()) else {
-        return Err(client);
-    };
-    let writer = Arc::new(Mutex::new(writer));
-    let Ok(upstream) = Upstream::connect(server, Arc::clone(&writer)) else {
-        return Err(client);
-    };
-    let mut known = lock(&state);
-    known.last_connection += 1;
-    let id = known.last_connection;
-    let peer = Peer {
-        socket,
-        upstream,
-        resp3: false,
-    };
-    known.connections.insert(id, peer);
-    let fault = known.on_connect.clone();
-    drop(known);
-    let mut session = Session {
-        id,
-        socket: client,
-        writer,
-        state,
-        silent: fault.is_some(),
-    };
-    let name = format!("scripted-connection-{id}");
-    let run = move || {
-        session.greet(fault);
-        session.serve();
-    };
-    // If spawning fails, the session is dropped, which closes the connection.
-    drop(std::thread::Builder::new().name(name).spawn(run));
-    Ok(())
-}
-
-impl Session {
-    fn greet(&self, fault: Option<ConnectFault>) {
+impl Session<'_> {
+    /// Any error closes the connection, which is also how a fault cuts it.
+    async fn run(mut self) -> io::Result<()> {
+        let fault = lock(self.script).on_connect.clone();
+        self.is_silent = fault.is_some();
         match fault {
             None | Some(ConnectFault::Silence) => {}
-            Some(ConnectFault::Close) => drop(self.socket.shutdown(Shutdown::Both)),
-            Some(ConnectFault::Garbage(bytes)) => {
-                self.send(&bytes);
-            }
+            Some(ConnectFault::Close) => return Ok(()),
+            Some(ConnectFault::Garbage(bytes)) => self.send(&bytes).await?,
         }
-    }
 
-    fn serve(&mut self) {
         let mut parser = CommandParser::default();
         let mut buffer = vec![0; 64 * 1024];
-        while let Ok(count) = self.socket.read(&mut buffer) {
-            if count == 0 {
-                return;
+        loop {
+            // Between commands, the server sends only to subscribers.
+            while let Some((_, message)) = self.take_frame() {
+                self.send(&message).await?;
             }
-            for command in parser.push(buffer.get(..count).unwrap_or_default()) {
-                lock(&self.state).journal.note(self.id, command.clone());
-                if !self.silent && self.handle(&command) == Next::Close {
-                    return;
+
+            let Connection { client, server, .. } = &mut self.connection;
+            let count = tokio::select! {
+                count = client.read(&mut buffer) => unless_closed(count?)?,
+                count = server.read_buf(&mut self.received) => {
+                    unless_closed(count?)?;
+                    continue;
+                }
+            };
+            for args in parser.push(&buffer[..count]) {
+                let request = lock(self.connection.log)
+                    .note(self.connection.id, args)
+                    .clone();
+                if !self.is_silent {
+                    self.handle(&request).await?;
                 }
             }
         }
     }
 
-    fn handle(&mut self, args: &[Vec<u8>]) -> Next {
-        let name = args
-            .first()
-            .map(|name| String::from_utf8_lossy(name).to_ascii_uppercase())
-            .unwrap_or_default();
-        let fault = lock(&self.state).fault_for(&name, args);
-        let Some((fault, after_effect)) = fault else {
-            let answer = self.execute(&name, args);
-            return self.send(&answer);
+    async fn handle(&mut self, request: &Request) -> io::Result<()> {
+        let triggered = (lock(self.script).rules.values_mut().rev())
+            .find_map(|rule| rule.triggers(request).then(|| rule.clone()));
+        let Some(rule) = triggered else {
+            let reply = self.execute(request).await?;
+            return self.send(&reply).await;
         };
-        let half = matches!(fault, Fault::HalfThenSilence | Fault::HalfThenCut);
-        let answer = if after_effect || half {
-            self.execute(&name, args)
-        } else {
-            Vec::new()
+
+        let needs_reply = matches!(rule.fault, Fault::HalfThenSilence | Fault::HalfThenCut);
+        let mut reply = match rule.after_effect || needs_reply {
+            true => self.execute(request).await?,
+            false => Vec::new(),
         };
-        let first_half = answer.get(..answer.len() / 2).unwrap_or_default();
-        match fault {
-            Fault::Error(text) => self.send(format!("-{text}\r\n").as_bytes()),
-            Fault::Answer(reply) => self.send(&reply.encode(self.is_resp3())),
-            Fault::Garbage(bytes) => self.send(&bytes),
-            Fault::HalfThenSilence => {
-                self.silent = true;
-                self.send(first_half)
-            }
-            Fault::HalfThenCut => {
-                self.send(first_half);
-                Next::Close
-            }
-            Fault::Silence => {
-                self.silent = true;
-                Next::Go
-            }
-            Fault::Cut => Next::Close,
+
+        match &rule.fault {
+            Fault::Error(text) => reply = format!("-{text}\r\n").into_bytes(),
+            Fault::Answer(answer) => reply = answer.encode(self.is_resp3),
+            Fault::Garbage(bytes) => reply.clone_from(bytes),
+            Fault::HalfThenSilence | Fault::HalfThenCut => reply.truncate(reply.len() / 2),
+            Fault::Silence | Fault::Cut => reply.clear(),
             Fault::Delay(time) => {
-                pause(time);
-                let answer = if after_effect {
-                    answer
-                } else {
-                    self.execute(&name, args)
-                };
-                self.send(&answer)
+                sleep(*time).await;
+                if !rule.after_effect {
+                    reply = self.execute(request).await?;
+                }
             }
         }
-    }
+        self.send(&reply).await?;
 
-    /// Executes a command normally and returns the encoded reply.
-    ///
-    /// Like a real server, it executes nothing for a connection that has been closed.
-    fn execute(&self, name: &str, args: &[Vec<u8>]) -> Vec<u8> {
-        let mut state = lock(&self.state);
-        if !state.connections.contains_key(&self.id) {
-            return Vec::new();
+        self.is_silent = matches!(rule.fault, Fault::HalfThenSilence | Fault::Silence);
+        match rule.fault {
+            Fault::HalfThenCut | Fault::Cut => Err(ErrorKind::ConnectionAborted.into()),
+            _ => Ok(()),
         }
-        let replies = answer(&mut state, self.id, name, args);
-        let resp3 = state
-            .connections
-            .get(&self.id)
-            .is_some_and(|peer| peer.resp3);
-        replies
-            .iter()
-            .flat_map(|reply| reply.encode(resp3))
-            .collect()
     }
 
-    fn is_resp3(&self) -> bool {
-        lock(&self.state)
-            .connections
-            .get(&self.id)
-            .is_some_and(|peer| peer.resp3)
-    }
-
-    fn send(&self, bytes: &[u8]) -> Next {
-        if lock(&self.writer).write_all(bytes).is_ok() {
-            Next::Go
-        } else {
-            Next::Close
+    /// Returns the command's normal reply. Published messages that precede it go straight to the client.
+    async fn execute(&mut self, request: &Request) -> io::Result<Vec<u8>> {
+        let handling = lock(self.script).identity.handle(request);
+        match handling {
+            Handling::Answer(reply) => return Ok(reply.encode(self.is_resp3)),
+            Handling::Forward(command) => self.connection.server.write_all(&command).await?,
         }
+
+        // A subscription has one reply for each channel.
+        let name = request.name();
+        let mut missing = match name.ends_with("SUBSCRIBE") {
+            true => (request.args.len() - 1).max(1),
+            false => 1,
+        };
+        let mut replies = Vec::new();
+        while missing > 0 {
+            match self.take_frame() {
+                Some((frame, bytes)) if is_message(&frame) => self.send(&bytes).await?,
+                Some((frame, bytes)) => {
+                    if name == "HELLO" && !matches!(frame, Reply::Error(_)) {
+                        self.is_resp3 = matches!(frame, Reply::Map(_));
+                    }
+                    replies.extend(bytes);
+                    missing -= 1;
+                }
+                None => {
+                    unless_closed(self.connection.server.read_buf(&mut self.received).await?)?;
+                }
+            }
+        }
+        Ok(replies)
+    }
+
+    /// The server's next reply or message with its bytes, once it is complete.
+    fn take_frame(&mut self) -> Option<(Reply, Vec<u8>)> {
+        let mut rest = Cursor::new(self.received.as_slice());
+        let frame = Reply::read(&mut rest).ok()?;
+        let length = usize::try_from(rest.position()).ok()?;
+        Some((frame, self.received.drain(..length).collect()))
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.connection.client.write_all(bytes).await
     }
 }
 
-impl Drop for Session {
-    fn drop(&mut self) {
-        drop(self.socket.shutdown(Shutdown::Both));
-        lock(&self.state).connections.remove(&self.id);
+fn unless_closed(count: usize) -> io::Result<usize> {
+    match count {
+        0 => Err(ErrorKind::UnexpectedEof.into()),
+        _ => Ok(count),
     }
+}
+
+fn is_message(frame: &Reply) -> bool {
+    let (Reply::Push(items) | Reply::Array(items)) = frame else {
+        return false;
+    };
+    matches!(
+        (items.first().and_then(Reply::as_bytes), items.len()),
+        (Some(b"message"), 3) | (Some(b"pmessage"), 4)
+    )
 }

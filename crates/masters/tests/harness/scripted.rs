@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorumlock_masters::{
-    CommandError, ConnectFault, Fault, FaultRule, Fleet, Reply, ScriptedMaster, Server, Stopwatch,
-    Wire, eventually, pause,
+    CommandError, ConnectFault, Fault, FaultRule, Reply, ScriptedMaster, Server, Stopwatch, Wire,
+    eventually, pause,
 };
 
 const SOON: Duration = Duration::from_secs(10);
@@ -87,23 +87,6 @@ fn it_answers_as_a_real_master() {
 }
 
 #[test]
-fn keys_expire_and_types_differ() {
-    let master = ScriptedMaster::start();
-    let mut wire = wire(&master, SOON);
-    wire.call(&["SET", "k", "v", "PX", "60000"]).unwrap();
-    assert!((1..=60_000).contains(&wire.call(&["PTTL", "k"]).unwrap().as_int().unwrap()));
-    assert!(master.exists("k"));
-    assert!(master.with_store(|store| store.pexpire(b"k", Duration::from_millis(50))));
-    pause(Duration::from_millis(60));
-    assert_eq!(wire.call(&["GET", "k"]).unwrap(), Reply::Nil);
-    assert!(master.keys().is_empty());
-    master.with_store(|store| store.set_other_type(b"list"));
-    assert!(error_text(wire.call(&["GET", "list"])).starts_with("WRONGTYPE"));
-    assert!(error_text(wire.call(&["EVAL", DELETE, "1", "list", "v"])).starts_with("WRONGTYPE"));
-    assert_eq!(wire.call(&["SET", "list", "v", "NX"]).unwrap(), Reply::Nil);
-}
-
-#[test]
 fn scripts_run_as_written_and_see_the_changed_info() {
     let master = ScriptedMaster::start();
     master.set_info("run_id", "abc");
@@ -112,8 +95,8 @@ fn scripts_run_as_written_and_see_the_changed_info() {
     wire(&master, SOON)
         .call(&["EVAL", script, "1", "k", "90000"])
         .unwrap();
-    assert_eq!(master.get("k").unwrap(), b"abc");
-    assert!((1..=90_000).contains(&master.with_store(|store| store.pttl(b"k"))));
+    assert_eq!(master.server().get("k").unwrap(), b"abc");
+    assert!(master.server().pttl("k").unwrap() <= Duration::from_secs(90));
 }
 
 #[test]
@@ -158,71 +141,43 @@ fn native_deletes_when_offered() {
         (&["DELIFEQ", "k", "v"], 1),
         (&["DELEX", "k", "IFEQ", "v"], 1),
     ] {
-        master.with_store(|store| store.set(b"k", b"v", None));
+        master.server().command(&["SET", "k", "v"]).unwrap();
         assert_eq!(
             wire.call(command).unwrap(),
             Reply::Int(answer),
             "{command:?}"
         );
     }
-}
 
-#[test]
-fn registered_scripts_run_over_the_store() {
-    let master = ScriptedMaster::start();
-    master.on_script(
-        |text| text.contains("fence"),
-        |store, call| {
-            store
-                .incr(&call.keys[0], 1)
-                .map_or_else(|text| Reply::Error(text.into()), Reply::Int)
-        },
-    );
-    let mut wire = wire(&master, SOON);
-    assert_eq!(
-        wire.call(&["EVAL", "-- fence", "1", "c"]).unwrap(),
-        Reply::Int(1)
-    );
-    let hash = wire.call(&["SCRIPT", "LOAD", "-- fence"]).unwrap().text();
-    assert_eq!(
-        wire.call(&["EVALSHA", &hash, "1", "c"]).unwrap(),
-        Reply::Int(2)
-    );
-    wire.call(&["SCRIPT", "FLUSH"]).unwrap();
-    assert!(error_text(wire.call(&["EVALSHA", &hash, "1", "c"])).starts_with("NOSCRIPT"));
+    master.server().command(&["RPUSH", "list", "v"]).unwrap();
+    assert!(error_text(wire.call(&["DELIFEQ", "list", "v"])).starts_with("WRONGTYPE"));
+    assert!(error_text(wire.call(&["DELEX", "list", "IFEQ", "v"])).starts_with("ERR Key should"));
 }
 
 #[test]
 fn error_rules_trigger_as_configured_and_prevent_execution() {
     let master = ScriptedMaster::start();
     let mut wire = wire(&master, SOON);
-    let busy = master.rule(
-        FaultRule::on("set", Fault::error("BUSY Redis is busy"))
-            .skip(1)
-            .times(2),
-    );
+    let busy = master.rule(FaultRule::on("set", Fault::error("BUSY Redis is busy")).times(2));
     let answers: Vec<_> = ["a", "b", "c", "d"]
         .iter()
         .map(|key| wire.call(&["SET", key, "v"]).is_ok())
         .collect();
-    assert_eq!(answers, [true, false, false, true]);
-    assert_eq!(master.keys(), [b"a", b"d"]);
+    assert_eq!(answers, [false, false, true, true]);
+    assert_eq!(master.server().keys(), [b"c", b"d"]);
     assert_eq!(master.times_triggered(busy), 2);
     master.rule(FaultRule::on("EVAL", Fault::error("NOPERM no")).containing("pexpire"));
-    assert!(error_text(wire.call(&["EVAL", EXTEND, "1", "a", "v", "9"])).starts_with("NOPERM"));
-    let hash = wire.call(&["SCRIPT", "LOAD", EXTEND]).unwrap().text();
-    assert!(error_text(wire.call(&["EVALSHA", &hash, "1", "a", "v", "9"])).starts_with("NOPERM"));
+    assert!(error_text(wire.call(&["EVAL", EXTEND, "1", "c", "v", "9"])).starts_with("NOPERM"));
     assert_eq!(
-        wire.call(&["EVAL", DELETE, "1", "a", "v"]).unwrap(),
+        wire.call(&["EVAL", DELETE, "1", "c", "v"]).unwrap(),
         Reply::Int(1)
     );
-    let all = master.rule(FaultRule::any(Fault::error(
+    master.rule(FaultRule::any(Fault::error(
         "LOADING Redis is loading the dataset in memory",
     )));
     assert!(error_text(wire.call(&["PING"])).starts_with("LOADING"));
-    master.lift(all);
-    assert!(wire.call(&["PING"]).is_ok());
     master.lift_all();
+    assert!(wire.call(&["PING"]).is_ok());
     assert!(wire.call(&["EVAL", EXTEND, "1", "d", "v", "9"]).is_ok());
 }
 
@@ -348,8 +303,28 @@ fn messages_reach_subscribers() {
 }
 
 #[test]
-fn a_fleet_and_a_scripted_master_live_side_by_side() {
-    let (fleet, master) = (Fleet::start(2), ScriptedMaster::start());
-    assert!(fleet.iter().all(|server| server.port() != master.port()));
-    drop(master);
+fn a_message_is_not_taken_for_the_reply_that_a_fault_replaces() {
+    let master = ScriptedMaster::start();
+    let mut wire = wire(&master, SOON);
+    wire.call(&["HELLO", "3"]).unwrap();
+    wire.call(&["SUBSCRIBE", "free"]).unwrap();
+
+    // The server sends the message while the master awaits the reply to a blocked command.
+    master.rule(FaultRule::on("BLPOP", Fault::error("ERR no")).after_effect());
+    wire.send(b"*3\r\n$5\r\nBLPOP\r\n$1\r\nk\r\n$1\r\n0\r\n")
+        .unwrap();
+    assert!(
+        master
+            .wait_for(SOON, |sent| sent.name() == "BLPOP")
+            .is_some()
+    );
+    master
+        .server()
+        .command(&["PUBLISH", "free", "now"])
+        .unwrap();
+    master.server().command(&["RPUSH", "k", "v"]).unwrap();
+
+    assert_eq!(wire.receive().unwrap().text(), "message free now");
+    assert_eq!(wire.receive().unwrap(), Reply::Error("ERR no".into()));
+    assert_eq!(wire.call(&["PING"]).unwrap().text(), "PONG");
 }
