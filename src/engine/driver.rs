@@ -156,6 +156,7 @@ impl Driver {
                 match event {
                     Event::Recheck(master) => self.tasks.admission.recheck_admission(master),
                     Event::Restore(acquire) => self.tasks.restore(acquire, now),
+                    Event::RollCall(clock) => engine.publish_roll_calls(clock),
                 }
             }
         });

@@ -199,6 +199,8 @@ impl Lock {
 impl Lock {
     /// Sets the maximum time to wait for the lock; zero tries once.
     ///
+    /// The roll call of new or emptied masters does not count, up to 6 s with the default settings.
+    ///
     /// This locks nothing yet: it returns the request, to [`acquire`](Self::acquire) or run.
     ///
     /// # Examples
@@ -371,6 +373,7 @@ impl Lock {
             watchdog: self.watchdog,
             max_hold: self.max_hold,
             label: self.label.clone().or_else(unlabelled),
+            budget: core.begin_wait(self.wait_policy, lease.ttl()),
             deadline: None,
             fanout: Fanout::All,
             skips_slow: false,

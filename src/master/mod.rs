@@ -40,7 +40,7 @@ pub(crate) use net::subscriber::{Push, Subscriber};
 pub(crate) use quoted::Quoted;
 pub use quoted::Text;
 pub use restart::cause::QuarantineCause;
-pub(crate) use restart::check::{AdmissionCheck, MarkerCheck};
+pub(crate) use restart::check::{AdmissionCheck, Erased, MarkerCheck};
 pub(crate) use restart::evicted::EvictionWatch;
 pub(crate) use restart::marker::{ServerReport, own_time, server_time, swap, swapped, time_or_own};
 #[cfg(any(test, fuzzing))]

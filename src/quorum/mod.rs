@@ -108,6 +108,7 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 // | RttEstimator   | one handle                | how long to wait for a probe                             |
 // | SlotSearch     | one pass over a semaphore | which slot to try                                        |
 // | SplitRetry*    | one single try            | whether a denial is a split vote, and when to retry      |
+// | WaitBudget*    | one request               | how long roll calls prolong it                           |
 // | Waiter*        | one wait                  | whether to queue, to subscribe and to skip slow masters  |
 // | Waiting        | one wait                  | when and how to retry, and when to give up               |
 //
@@ -178,5 +179,7 @@ pub(crate) use silence::Silence;
 pub use status::Certainty;
 #[cfg(feature = "client")]
 pub(crate) use succession::{ReplicaCount, Succession};
+#[cfg(feature = "client")]
+pub(crate) use wait::budget::{RollCallClock, RollCallPhase, WaitBudget};
 #[cfg(feature = "client")]
 pub(crate) use wait::split::{SplitAction, SplitRetry};

@@ -18,6 +18,9 @@ pub(super) const TTL: Millis = 2_000;
 pub(super) const LONG_TTL: Millis = 9_000;
 /// How long masters without markers wait for an objection.
 pub(super) const ROLL_CALL: Millis = 2_000;
+pub(super) const CONNECT_TIMEOUT: Millis = 1_000;
+/// How long roll calls prolong a request at most.
+pub(super) const ROLL_CALL_LIMIT: Millis = 2 * (ROLL_CALL + CONNECT_TIMEOUT);
 /// The age up to which a hold is short, and causes no objection.
 pub(super) const SHORT_HOLD: Millis = 1_000;
 /// The maximum TTL to which [`Procedure::ChangeMaxTtl`] changes.

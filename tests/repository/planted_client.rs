@@ -69,7 +69,7 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A new lock is not extended.
     ("Lease", "cx.watchdog.schedule(&lock, now)", "()"),
     // An attempt ignores the end of the wait.
-    ("Deadline", "Some(waiter.deadline())", "None"),
+    ("Deadline", "Some(self.budget.deadline(clock))", "None"),
     // A new marker's maximum TTL is chosen from old readings.
     ("Lockout", "editor.is_changing()", "false"),
     // A wrong maximum TTL is never corrected.

@@ -11,8 +11,6 @@ use tokio::sync::oneshot;
 
 pub(super) enum Work {
     Acquire(Acquire),
-    /// An attempt that has waited for a roll call, and waits for no other.
-    Delayed(Acquire),
     Extend(Extend),
     /// A background task that is about to send a query.
     Query(oneshot::Sender<()>),

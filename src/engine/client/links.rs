@@ -103,15 +103,6 @@ impl Links {
         self.in_roll_call
     }
 
-    /// Whether the replies that admission still awaits can begin a roll call.
-    pub(crate) fn may_begin_roll_call(&self) -> bool {
-        let for_markers = !self.voters.iter().any(|voter| voter.rules_out_roll_call);
-        let for_ledgers = self
-            .iter()
-            .any(|link| link.ledger.evictable_key().is_some());
-        !self.is_settled() && (for_markers || for_ledgers)
-    }
-
     /// Whether admission has an outcome, and is not just reading a master of a roll call again.
     pub(crate) fn is_past_roll_call(&self, now: Moment) -> bool {
         !self.in_roll_call && self.is_ready(now)
@@ -136,7 +127,7 @@ impl Links {
     }
 
     /// Whether admission is still at work, and has found nothing against `master` so far.
-    fn is_being_admitted(&self, master: usize) -> bool {
+    pub(super) fn is_being_admitted(&self, master: usize) -> bool {
         let voter = &self.voters[master];
         !self.admission_idle
             && voter.fault.is_none()
@@ -245,6 +236,9 @@ impl Links {
         self.in_roll_call = in_roll_call;
         self.voters = voters;
         self.admission_idle = idle;
+        if idle {
+            self.iter_mut().for_each(|link| link.erased = None);
+        }
     }
 
     /// Serves first the master that the waiters for `key` probe, whose notification wakes them (R13).

@@ -34,12 +34,12 @@ use crate::engine::shared::{
     Acquire, Advisory, Claim, DisabledFeature, Extend, LockFactory, Request, Settings,
 };
 use crate::master::NotifyMode;
-use crate::quorum::{MIN_TIMEOUT, Members, Moment, QuorumConfig, RttEstimator};
+use crate::quorum::{MIN_TIMEOUT, Members, Moment, QuorumConfig, RollCallClock, RttEstimator};
 use crate::telemetry::Telemetry;
 use gate::{Gate, Work};
 use holds::Holds;
 use operations::{Id, Operations, Running};
-use roll_call::RollCallQueue;
+use roll_call::RollCalls;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -66,11 +66,13 @@ pub(super) enum Event {
     Recheck(usize),
     /// Restore the attempt's fencing counters, then pass it to [`Client::begin_attempt`].
     Restore(Acquire),
+    /// Publish this clock, from which callers derive their deadlines.
+    RollCall(RollCallClock),
 }
 
 pub(crate) struct Client {
     gate: Gate,
-    roll_call: RollCallQueue,
+    roll_calls: RollCalls,
     operations: Operations,
     cx: Context,
 }
@@ -104,7 +106,7 @@ impl Client {
     ) -> Self {
         Self {
             gate: Gate::new(),
-            roll_call: RollCallQueue::new(settings.roll_call_limit()),
+            roll_calls: RollCalls::new(settings),
             operations: Operations::default(),
             cx: Context {
                 settings: Arc::clone(settings),
@@ -171,9 +173,7 @@ impl Client {
     /// Attempts and manual extensions start once a quorum is connected and has capacity.
     pub(super) fn handle_request(&mut self, request: Request, now: Moment) {
         match request {
-            Request::Acquire(acquire) => {
-                self.enter(acquire.request.end(), Work::Acquire(acquire), now)
-            }
+            Request::Acquire(acquire) => self.enter_attempt(acquire, now),
             Request::Extend(extend) => {
                 self.enter(extend.lock.valid_until(), Work::Extend(extend), now)
             }
@@ -241,13 +241,20 @@ impl Client {
     }
 
     /// Takes admission's verdicts. It is `idle` if only time can change them.
-    pub(super) fn handle_verdicts(&mut self, voters: Vec<Voter>, idle: bool, in_roll_call: bool) {
+    pub(super) fn handle_verdicts(
+        &mut self,
+        voters: Vec<Voter>,
+        idle: bool,
+        in_roll_call: bool,
+        now: Moment,
+    ) {
         self.cx.links.set_voters(voters, idle, in_roll_call);
+        self.time_roll_calls(now);
     }
 
     /// The handle was closed, so its attempts must not wait for a roll call.
     pub(super) fn handle_close(&mut self) {
-        self.roll_call.handle_close();
+        self.roll_calls.handle_close();
     }
 
     /// A new socket to `master` has completed its handshake.
@@ -260,7 +267,7 @@ impl Client {
     pub(super) fn handle_panic(&mut self) {
         self.cx.watchdog.lose_all();
         self.gate = Gate::new();
-        self.roll_call.clear();
+        self.roll_calls.clear();
         self.operations.clear();
     }
 
@@ -286,8 +293,9 @@ impl Client {
 
         self.gate.limit = self.cx.high_water_mark(now);
         self.catch_up(now);
-        while let Some(acquire) = self.roll_call.poll(&self.cx.links, now) {
-            self.enter(acquire.request.end(), Work::Delayed(acquire), now);
+        self.time_roll_calls(now);
+        while let Some(acquire) = self.roll_calls.poll(now) {
+            self.enter_attempt(acquire, now);
         }
         while let Some(work) = self.gate.poll(&self.cx.links, now) {
             self.begin(work, now);
@@ -329,7 +337,7 @@ impl Client {
     /// When something is due even if nothing arrives.
     pub(super) fn poll_timeout(&self, now: Moment) -> Moment {
         (self.gate.poll_timeout(now))
-            .min(self.roll_call.poll_timeout())
+            .min(self.roll_calls.poll_timeout())
             .min(self.operations.poll_timeout())
             .min(self.cx.watchdog.poll_timeout(now))
             .min(self.cx.links.poll_timeout())
@@ -350,6 +358,19 @@ impl Client {
         }
     }
 
+    fn time_roll_calls(&mut self, now: Moment) {
+        let cx = &mut self.cx;
+        if self.roll_calls.update(&cx.links, &cx.settings, now) {
+            cx.events.push_back(Event::RollCall(self.roll_calls.timer));
+        }
+    }
+
+    fn enter_attempt(&mut self, acquire: Acquire, now: Moment) {
+        if let Some(acquire) = self.roll_calls.hold(acquire, now) {
+            self.enter(acquire.request.end(), Work::Acquire(acquire), now);
+        }
+    }
+
     fn enter(&mut self, deadline: Moment, work: Work, now: Moment) {
         if self.gate.is_open(&self.cx.links, now) {
             return self.begin(work, now);
@@ -360,17 +381,16 @@ impl Client {
 
     fn begin(&mut self, work: Work, now: Moment) {
         match work {
-            Work::Acquire(acquire) | Work::Delayed(acquire) if acquire.claim.is_ended() => {}
-            Work::Acquire(acquire) if self.cx.links.is_in_roll_call() => {
-                self.roll_call.push(acquire, now)
-            }
-            Work::Acquire(acquire) | Work::Delayed(acquire) if acquire.request.fenced => {
-                self.gate.reserve();
-                self.cx.events.push_back(Event::Restore(acquire));
-            }
-            Work::Acquire(acquire) | Work::Delayed(acquire) => {
-                self.begin_attempt(acquire, None, now)
-            }
+            Work::Acquire(acquire) if acquire.claim.is_ended() => {}
+            // A roll call may have begun while it was at the gate.
+            Work::Acquire(acquire) => match self.roll_calls.hold(acquire, now) {
+                Some(acquire) if acquire.request.fenced => {
+                    self.gate.reserve();
+                    self.cx.events.push_back(Event::Restore(acquire));
+                }
+                Some(acquire) => self.begin_attempt(acquire, None, now),
+                None => {}
+            },
             Work::Extend(extend) if extend.lock.is_held_at(now) => self.start(now, |id, cx| {
                 Running::Extend(extend::Run::begin(id, extend, cx, now))
             }),

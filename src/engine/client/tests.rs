@@ -18,7 +18,7 @@ use crate::master::commands::parse;
 use crate::master::{DeleteCommand, Fault, FaultKind, Group, Key, Keys, Script};
 use crate::quorum::{
     AcquireOutcome, AdmissionConfig, Drift, ExtendOutcome, Fanout, Kind, MarkerEditor,
-    ReleaseOutcome, RestartPolicy, Retry, Verdict,
+    ReleaseOutcome, RestartPolicy, Retry, Verdict, WaitBudget, WaitPolicy,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -87,7 +87,7 @@ impl Fixture {
             verdict: Verdict::Counts,
             ..Voter::UNKNOWN
         };
-        client.handle_verdicts(vec![voter; masters], true, false);
+        client.handle_verdicts(vec![voter; masters], true, false, Moment::ZERO);
         Self {
             client,
             core,
@@ -126,7 +126,7 @@ impl Fixture {
         let links = self.client.links();
         let mut voters = Vec::from_iter((0..links.len()).map(|index| links.voter(index).clone()));
         change(&mut voters[master]);
-        self.client.handle_verdicts(voters, true, false);
+        self.client.handle_verdicts(voters, true, false, self.now);
     }
 
     /// The master comes back without its data, and is quarantined.
@@ -138,6 +138,9 @@ impl Fixture {
 
     fn request(&self, name: &str, deadline: Option<Moment>) -> AcquireRequest {
         let keys = Keys::One(Key::from(name.as_bytes()));
+        let policy = deadline.map_or(WaitPolicy::Forever, |end| {
+            WaitPolicy::AtMost(self.now.until(end))
+        });
         AcquireRequest {
             purpose: crate::telemetry::Purpose::Lock,
             resources: keys.clone(),
@@ -150,6 +153,7 @@ impl Fixture {
             watchdog: true,
             max_hold: None,
             label: None,
+            budget: WaitBudget::begin(policy, TIMEOUT, &self.core.roll_calls(), self.now),
             deadline,
             fanout: Fanout::All,
             skips_slow: false,
@@ -618,7 +622,7 @@ fn silent_replicas_are_named_while_the_marker_is_read_again() {
     fixture.reply(0, vec![Value::Okay, Value::Okay, Value::Int(0)]);
     fixture
         .client
-        .handle_verdicts(vec![Voter::UNKNOWN], false, false);
+        .handle_verdicts(vec![Voter::UNKNOWN], false, false, fixture.now);
     let fault = fixture
         .client
         .links()

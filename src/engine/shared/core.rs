@@ -7,13 +7,13 @@ use crate::error::{Error, ErrorKind};
 use crate::master::prefixed_record_of;
 use crate::master::{Key, Keys};
 use crate::quorum::{
-    BadInput, Fence, Lease, Members, Moment, RestartPolicy, Verdict, check_key, sort_keys,
+    BadInput, Fence, Lease, Members, RestartPolicy, RollCallClock, RollCallPhase, Verdict,
+    WaitBudget, WaitPolicy, check_key, sort_keys,
 };
 use crate::sys::random;
 use crate::sys::{clock, lock};
 use crate::telemetry::Telemetry;
 use std::fmt;
-use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,10 +44,8 @@ pub(crate) struct Core {
     pub(crate) attempts: Mutex<Attempts>,
     /// Whether each master may vote, as the restart protection last decided.
     pub(in crate::engine) verdicts: Mutex<Vec<Verdict>>,
-    /// When the latest roll call held up requests. It ends at [`Moment::MAX`] while it lasts.
-    pub(in crate::engine) roll_call: Mutex<Range<Moment>>,
-    /// When a plain master's marker was last found changed on an open connection, as by a flush.
-    pub(in crate::engine) marker_changed: Mutex<Moment>,
+    /// The time spent in roll calls, as the client last published it.
+    roll_calls: Mutex<RollCallClock>,
     #[cfg(feature = "testing")]
     pub(crate) held_locks: super::held_locks::HeldLocks,
     pub(in crate::engine) requests: UnboundedSender<Message>,
@@ -70,6 +68,7 @@ impl Core {
         };
         Self {
             advisory: Arc::new(Advisory::new(&settings)),
+            roll_calls: Mutex::new(settings.roll_call_clock()),
             settings: Arc::new(settings),
             queue: WaitQueues::default(),
             tries: WaitQueues::default(),
@@ -78,8 +77,6 @@ impl Core {
             telemetry: Telemetry::new(addresses.iter().cloned()),
             attempts: Mutex::default(),
             verdicts: Mutex::new(vec![verdict; addresses.len()]),
-            roll_call: Mutex::new(Moment::ZERO..Moment::ZERO),
-            marker_changed: Mutex::new(Moment::ZERO),
             addresses,
             #[cfg(feature = "testing")]
             held_locks: Default::default(),
@@ -183,11 +180,23 @@ impl Core {
         Vec::from_iter(verdicts.iter().map(|verdict| Membership::of(*verdict, now)))
     }
 
-    /// How much of the time in `span` the latest roll call has taken.
-    pub(in crate::engine) fn time_in_roll_call(&self, span: Range<Moment>) -> Duration {
-        let roll_call = lock(&self.roll_call);
-        let from = roll_call.start.max(span.start);
-        from.until(roll_call.end.min(span.end))
+    pub(in crate::engine) fn roll_calls(&self) -> RollCallClock {
+        *lock(&self.roll_calls)
+    }
+
+    pub(in crate::engine) fn publish_roll_calls(&self, clock: RollCallClock) {
+        *lock(&self.roll_calls) = clock;
+
+        // Deadlines may have come forward. A waiter finds a later one when the earlier has passed.
+        if clock.phase() == RollCallPhase::Idle {
+            self.queue.wake_all();
+        }
+    }
+
+    /// The time that a request may take from now on.
+    pub(crate) fn begin_wait(&self, policy: WaitPolicy, ttl: Duration) -> WaitBudget {
+        let timeout = self.settings.quorum_config.timeout_for(ttl);
+        WaitBudget::begin(policy, timeout, &self.roll_calls(), clock::now())
     }
 
     /// Attaches each master's index and address to its answer.

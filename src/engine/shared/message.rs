@@ -73,9 +73,8 @@ queries! {
     /// Waits until a quorum may vote, and up to `grace` for the rest. Returns two masters that are
     /// the same server, if there are any.
     Connected = connected(grace: Duration) -> Option<(usize, usize)>;
-    /// Waits until it is known whether a roll call begins.
-    RollCallDecided = roll_call_decided() -> ();
     /// Waits for the end of a roll call, if one is running.
+    #[cfg_attr(not(feature = "testing"), expect(dead_code, reason = "only in-memory masters need it"))]
     AfterRollCall = after_roll_call() -> ();
     /// Waits until no cleanup is pending, at most for `limit`.
     Drain = drain(limit: Duration) -> PendingCleanup;

@@ -1,7 +1,7 @@
 //! A handle's settings.
 
 use crate::master::Group;
-use crate::quorum::{AdmissionConfig, MarkerEditor, QuorumConfig, Retry};
+use crate::quorum::{AdmissionConfig, MarkerEditor, QuorumConfig, Retry, RollCallClock};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +35,12 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// How long a request waits for a roll call at most. That allows for a second one, as after
+    /// A clock that has not run yet. The readings before a roll call get as long as those of a connect.
+    pub(crate) fn roll_call_clock(&self) -> RollCallClock {
+        RollCallClock::new(self.roll_call_limit(), self.connect_timeout)
+    }
+
+    /// How long a request waits for roll calls at most. That allows for a second one, as after
     /// another flush.
     pub(crate) fn roll_call_limit(&self) -> Duration {
         let one = self

@@ -9,7 +9,7 @@ use crate::engine::shared::{Acquire, Claim, Core, LockState, until};
 use crate::master::{
     Connected, DeleteCommand, Endpoint, Fault, FaultKind, Floors, Group, NotifyMode,
 };
-use crate::quorum::{Members, Moment, QuorumConfig};
+use crate::quorum::{Members, Moment, QuorumConfig, RollCallClock};
 use crate::sys::clock;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -69,6 +69,10 @@ impl TaskContext {
     pub(crate) fn handle_panic(&self) {
         self.core.mark_failed();
         self.client().handle_panic();
+    }
+
+    pub(crate) fn publish_roll_calls(&self, clock: RollCallClock) {
+        self.core.publish_roll_calls(clock);
     }
 
     /// The client, for a change that the driver must act on.
@@ -131,7 +135,8 @@ impl TaskContext {
     }
 
     pub(super) fn handle_verdicts(&self, voters: Vec<Voter>, idle: bool, in_roll_call: bool) {
-        self.client().handle_verdicts(voters, idle, in_roll_call);
+        self.client()
+            .handle_verdicts(voters, idle, in_roll_call, clock::now());
     }
 
     pub(super) fn handle_close(&self) {
@@ -171,12 +176,6 @@ impl TaskContext {
         let client = self.client.borrow();
         let holds = client.holds().iter(clock::now());
         holds.map(|(_, lock)| lock).collect()
-    }
-
-    /// Waits until it is known whether a roll call begins, at most for the connect timeout.
-    pub(super) async fn roll_call_decided(&self) {
-        let done = || !self.links().may_begin_roll_call();
-        self.wait_until(self.connect_deadline(), done).await;
     }
 
     /// Waits for the end of a roll call, if one is running and the handle is open.

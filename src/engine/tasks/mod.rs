@@ -118,7 +118,6 @@ impl Tasks {
             Settled(limit) => tasks.engine.settled(limit),
             Reachable() => tasks.engine.reachable(),
             Connected(grace) => tasks.engine.connected(grace),
-            RollCallDecided() => tasks.engine.roll_call_decided(),
             AfterRollCall() => tasks.engine.after_roll_call(),
             Drain(limit) => tasks.drain(limit),
             Read(targets, timeout, deadline) => inspect::read(&tasks.engine, &targets, timeout, deadline),

@@ -4,7 +4,7 @@ use super::marker::{info, number};
 use crate::master::commands::{ledger, parse};
 use crate::master::net::connect::field;
 use crate::master::{Fault, FaultKind, Key, Survey, ask};
-use crate::quorum::RivalVerdict;
+use crate::quorum::{Marker, MarkerState, RivalVerdict};
 use redis::{Cmd, Value};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -26,6 +26,15 @@ pub(crate) struct MarkerCheck {
     pub(crate) syncs: Option<u64>,
     /// The key and the ID of a ledger that the master can evict.
     pub(crate) ledger: Option<(Key, String)>,
+}
+
+/// What a check has found gone, as after a flush or an eviction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Erased {
+    /// The marker is missing, or that of a roll call.
+    Marker,
+    /// Only the ledger is missing, or a new one.
+    Ledger,
 }
 
 /// The part that a confirmation's [`Survey`] answers: the recorded links of a group have stayed.
@@ -91,6 +100,21 @@ impl MarkerCheck {
             .chain(stats)
             .chain(ledger)
             .chain([ask(&[b"GET", &self.key])])
+    }
+
+    /// What the replies to [`commands`](Self::commands), at the end of `replies`, show to be gone.
+    pub(crate) fn erased(&self, replies: &[Value]) -> Option<Erased> {
+        let (marker, earlier) = replies.split_last()?;
+        let Some(stored) = parse::bytes(marker) else {
+            return matches!(marker, Value::Nil).then_some(Erased::Marker);
+        };
+        if !is_same_marker(&self.text, stored) {
+            let state = Marker::parse(stored).ok()?.state;
+            return (state == MarkerState::Fresh).then_some(Erased::Marker);
+        }
+
+        let (_, id) = self.ledger.as_ref()?;
+        (parse::text(earlier.last()?) != Some(id)).then_some(Erased::Ledger)
     }
 
     /// Removes the replies to [`commands`](Self::commands) from the end of `replies`, and returns

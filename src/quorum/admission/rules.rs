@@ -112,7 +112,7 @@ impl AdmissionConfig {
     /// How many masters must reply before a deployment can be treated as new.
     ///
     /// More than 2(N − quorum): for an odd N all of them.
-    pub(super) fn enough_for_fresh<R: Rules>(&self) -> usize {
+    pub(crate) fn enough_for_fresh<R: Rules>(&self) -> usize {
         if R::FRESH_BY_ALL {
             2 * (self.masters - self.quorum()) + 1
         } else {

@@ -7,6 +7,7 @@
 //! | `Queued` | `engine/caller/wait/queued.rs` | request | does the I/O that its `Waiter` asks for, and chooses the error |
 //! | `Waiter` | `quorum/wait/waiter/mod.rs` | request | decides whether to queue, subscribe, read keys or skip slow masters |
 //! | `Waiting` | `quorum/wait/waiting.rs` | `Waiter` | times the attempts, and decides which of them probe |
+//! | `WaitBudget` | `quorum/wait/budget.rs` | request | moves the deadline by the time of roll calls |
 //! | `Ticket` | `engine/caller/wait/ticket.rs` | contending request | keeps a place in the queue that handles share |
 //! | `QueueMasters` | `quorum/wait/waiter/place.rs` | update of a place | chooses the masters that keep it |
 //! | `Latency` | `quorum/latency.rs` | master | records how promptly it answers |
@@ -50,6 +51,8 @@
 //! The laboratory runs `Waiting`, but neither `Waiter` nor `Latency`. After a change to those, run
 //! `./check client_simulation` as well as the unit tests.
 
+#[cfg(feature = "client")]
+pub(super) mod budget;
 pub(super) mod notifications;
 pub(super) mod retry;
 #[cfg(feature = "client")]

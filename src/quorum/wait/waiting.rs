@@ -161,6 +161,21 @@ impl Waiting {
         self.margin = attempt.max(LAST_TRY_MARGIN);
     }
 
+    /// Moves the deadline of a bounded wait, in either direction, and plans the last attempt again.
+    #[cfg(feature = "client")]
+    pub(crate) fn handle_deadline(&mut self, end: Moment, now: Moment) {
+        if self.deadline.is_none_or(|deadline| deadline == end) {
+            return;
+        }
+        self.deadline = Some(end);
+        self.last = false;
+        self.last_at = self.last_at.map(|_| self.last_try_before(end, now));
+
+        // No last attempt is planned before the first, so its deferral must fit by itself.
+        let latest = now.plus(self.max_deferral(now));
+        self.deferred_until = self.deferred_until.map(|until| until.min(latest));
+    }
+
     /// Starts an attempt and returns how to send it.
     pub fn begin_try(&mut self, now: Moment) -> Fanout {
         self.tried_at = now;
@@ -282,11 +297,7 @@ impl Waiting {
 
     /// Records whether other waiters are ahead in a queue. While they are, attempts are deferred.
     pub fn handle_queue(&mut self, behind: bool, now: Moment) {
-        // The duration of an attempt is not known before the first, so that one gets half the time.
-        let limit = match self.deadline {
-            Some(end) if self.refusals == 0 => MAX_DEFERRAL.min(now.until(end) / 2),
-            Some(_) | None => MAX_DEFERRAL,
-        };
+        let limit = self.max_deferral(now);
         self.deferred_until = behind.then(|| self.deferred_until.unwrap_or(now.plus(limit)));
     }
 
@@ -416,12 +427,22 @@ impl Waiting {
         self.pause_until = now.plus(pause);
         self.short_pause = self.retry.pause(backoff_step, draw);
 
-        // The last attempt begins a little before the end; a wait shorter than the margin makes
-        // it half-way.
-        self.last_at = self
-            .deadline
-            .map(|end| end.minus(self.margin.min(now.until(end) / 2)));
+        self.last_at = self.deadline.map(|end| self.last_try_before(end, now));
         self.poll_next()
+    }
+
+    /// The last attempt begins a little before the end; a wait shorter than the margin makes it
+    /// half-way.
+    fn last_try_before(&self, end: Moment, now: Moment) -> Moment {
+        end.minus(self.margin.min(now.until(end) / 2))
+    }
+
+    /// The duration of an attempt is not known before the first, so that one gets half the time.
+    fn max_deferral(&self, now: Moment) -> Duration {
+        match self.deadline {
+            Some(end) if self.refusals == 0 => MAX_DEFERRAL.min(now.until(end) / 2),
+            Some(_) | None => MAX_DEFERRAL,
+        }
     }
 }
 

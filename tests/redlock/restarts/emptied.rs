@@ -11,7 +11,7 @@ use crate::support::{await_admission, eventually};
 use quorumlock::{
     Guard, Lock, Membership, Period, PeriodState, QuarantineCause, Redlock, Restarts,
 };
-use quorumlock_masters::{Fleet, Network, Rule};
+use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
 use std::time::{Duration, SystemTime};
 
 /// Holds `a` on every master.
@@ -261,8 +261,13 @@ async fn a_wait_outlasts_an_abandoned_roll_call_beside_a_silent_master() {
     }
     fleet[2].pause();
 
+    let watch = Stopwatch::start();
     let builder = builder_for(fleet.urls()).connect_timeout(secs(4));
     let redlock = builder.build().unwrap();
     let guard = redlock.lock("a").wait(secs(2)).acquire().await.unwrap();
     assert_eq!(guard.grants(), 2);
+
+    // It ends with the connect timeout. The limit for roll calls is 12 s here.
+    let took = watch.elapsed();
+    assert!((secs(4)..secs(7)).contains(&took), "after {took:?}");
 }

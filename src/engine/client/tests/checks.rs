@@ -324,7 +324,7 @@ fn check_extension(masters: usize, replies: &[Value; 3], expected: Option<FaultK
     };
     fixture
         .client
-        .handle_verdicts(vec![quarantined; masters], true, false);
+        .handle_verdicts(vec![quarantined; masters], true, false, fixture.now);
     let mut result = fixture.extend(&lock, TTL);
     exchange(&mut fixture, replies);
     fixture.wait(TIMEOUT);

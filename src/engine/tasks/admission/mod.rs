@@ -201,14 +201,6 @@ impl AdmissionDriver {
         *lock(&self.engine.core.verdicts) = voters.iter().map(|voter| voter.verdict).collect();
 
         let in_roll_call = state.machine.awaits_roll_call(now);
-        let mut roll_call = lock(&self.engine.core.roll_call);
-        match (roll_call.end == Moment::MAX, in_roll_call) {
-            (false, true) => *roll_call = now..Moment::MAX,
-            (true, false) => roll_call.end = now,
-            _ => {}
-        }
-        drop(roll_call);
-
         self.engine
             .handle_verdicts(voters, self.idle.get(), in_roll_call);
     }
@@ -356,9 +348,6 @@ impl AdmissionDriver {
     /// Reads the marker of `master` again, because it has changed.
     pub(crate) fn recheck_admission(&self, master: usize) {
         if self.engine.links()[master].is_up() {
-            if !self.engine.group(master).can_fail_over() {
-                *lock(&self.engine.core.marker_changed) = clock::now();
-            }
             self.recheck(master);
         }
     }

@@ -119,6 +119,33 @@ fn a_pause_beyond_the_deadline_becomes_one_last_try_before_it() {
 }
 
 #[test]
+#[cfg(feature = "client")]
+fn the_last_try_follows_a_deadline_that_moves() {
+    let retry = Retry::new(ms(9_000), ms(9_000));
+    let mut waiting = Waiting::begin(retry, WaitPolicy::AtMost(ms(300)), MASTERS, at(0));
+    waiting.handle_refusal(at(1), u64::MAX);
+    waiting.begin_try(at(290));
+
+    waiting.handle_deadline(at(6_300), at(299));
+    let next = waiting.handle_refusal(at(299), u64::MAX);
+    assert_eq!(next, Next::PauseUntil(at(6_290)), "it was not the last");
+
+    waiting.handle_deadline(at(2_500), at(2_300));
+    assert_eq!(waiting.poll_next(), Next::PauseUntil(at(2_490)));
+}
+
+#[test]
+#[cfg(feature = "client")]
+fn a_deferred_first_try_precedes_a_deadline_that_was_brought_forward() {
+    let policy = WaitPolicy::AtMost(ms(8_000));
+    let mut waiting = Waiting::begin(Retry::default(), policy, MASTERS, at(0));
+    waiting.handle_queue(true, at(0));
+
+    waiting.handle_deadline(at(3_000), at(2_000));
+    assert_eq!(waiting.poll_next(), Next::PauseUntil(at(2_500)));
+}
+
+#[test]
 fn a_try_that_was_woken_before_the_last_one_is_not_the_last() {
     let retry = Retry::new(ms(1_000), ms(1_000));
     let mut waiting = Waiting::begin(retry, WaitPolicy::AtMost(ms(300)), MASTERS, at(0));

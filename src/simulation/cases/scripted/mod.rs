@@ -14,6 +14,7 @@ mod repairs;
 mod restorations;
 mod roll_calls;
 mod successors;
+mod waits;
 
 use super::races::idle;
 use super::regressions::plan;

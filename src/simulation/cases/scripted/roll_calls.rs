@@ -17,7 +17,7 @@ use crate::simulation::time::{now, sleep, span, unless};
 use crate::simulation::world::World;
 
 /// Runs `events` on one master and on three, with `INFO` and without.
-fn passes_everywhere(events: impl AsyncFn(&World<'_>)) {
+pub(super) fn passes_everywhere(events: impl AsyncFn(&World<'_>)) {
     for (count, info) in [(1, true), (3, true), (1, false), (3, false)] {
         passes_with(
             &Plan {
@@ -77,7 +77,7 @@ pub(super) async fn strike_all(world: &World<'_>, kind: fn(usize) -> Kind) {
     sleep(1).await;
 }
 
-fn inject(world: &World<'_>, kind: Kind, length: Millis) {
+pub(super) fn inject(world: &World<'_>, kind: Kind, length: Millis) {
     world.faults.add(Fault(kind, now(), now() + length), None);
 }
 
@@ -373,26 +373,6 @@ fn a_short_wait_survives_two_roll_calls() {
         let first = async { drop(lock().acquire().await.unwrap()) };
         let second = async { drop(lock().wait(span(ROLL_CALL / 2)).acquire().await.unwrap()) };
         tokio::join!(biased; first, second, flush_again);
-    });
-}
-
-/// The third master keeps its marker, so the silent one cannot bring about a roll call.
-#[test]
-fn a_wait_ends_on_time_if_one_master_is_flushed_and_another_is_silent() {
-    const WAIT: Millis = 4 * MOMENT;
-
-    passes_with(&long_locks(3), async |world| {
-        let redlock = connect(world, builder(world).attempt_timeout(span(MOMENT))).await;
-        let cut = Kind::Cut(Link(Some(0), Some(1)), Direction::Requests);
-        inject(world, cut, LONG_TTL);
-        inject(world, Kind::Flush(0), 0);
-        sleep(1).await;
-
-        let began = now();
-        let lock = redlock.lock("a").ttl(span(LONG_TTL)).wait(span(WAIT));
-        let error = lock.acquire().await.unwrap_err();
-        assert!(error.is_unreachable(), "{error}");
-        assert!(now() - began <= WAIT + 2, "after {} ms", now() - began);
     });
 }
 
