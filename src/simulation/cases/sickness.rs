@@ -72,7 +72,7 @@ fn a_sick_master_stands_in_for_one_that_dies() {
 /// The others are slow to wake, as on a saturated host.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_waiter_that_doubts_a_recovered_home_does_not_overtake_slow_rivals() {
+fn a_waiter_that_joined_a_second_queue_does_not_overtake_slow_rivals() {
     const HOLD: Millis = 600;
     const RECOVERED: Millis = 6_500;
 
