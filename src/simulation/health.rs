@@ -65,7 +65,7 @@ impl<'a> Health<'a> {
     }
 
     /// The primary of a group at the end of the interval, or else the master itself.
-    fn server_of(self, master: usize) -> usize {
+    pub(super) fn server_of(self, master: usize) -> usize {
         let earlier = self
             .history
             .primaries

@@ -81,8 +81,8 @@ pub(super) struct Demand {
     pub(super) request: Request,
     pub(super) from: Millis,
     pub(super) until: Millis,
-    /// The longest that the task itself has slept between two calls.
-    pub(super) longest_pause: Millis,
+    /// When the task itself has slept between two calls.
+    pub(super) pauses: Vec<Range<Millis>>,
 }
 
 /// One call, until it grants the lock, fails or is cancelled.

@@ -404,7 +404,7 @@ fn a_master_that_reconnects_during_an_extension_gets_the_key_without_a_pause() {
 /// so that only this master is missing for a quorum.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_roll_call_whose_time_has_passed_prolongs_a_wait_only_briefly() {
+fn a_wait_is_not_prolonged_for_a_roll_call_whose_time_has_passed() {
     let waiting = |wait, tasks, hold| Client {
         wait,
         tasks,

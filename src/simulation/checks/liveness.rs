@@ -10,6 +10,7 @@ use super::super::world::World;
 use super::roll_calls::{flush_allowance, outlasts_roll_calls, roll_call_allowance};
 use super::{Check, Violation};
 use crate::quorum::MAX_READERS;
+use std::ops::Range;
 
 /// A client with a healthy quorum gets a free lock within this time: the longest backoff, and the
 /// time for which a dead waiter keeps its place.
@@ -108,7 +109,9 @@ fn overdue(plan: &Plan, history: &History, call: &Call) -> Option<Violation> {
     };
     let limit = limit
         .saturating_add(history.faults.iter().map(pause).sum())
-        .saturating_add(roll_call_allowance(plan, history, call) + flush_allowance(history, call));
+        .saturating_add(
+            roll_call_allowance(plan, history, call) + flush_allowance(plan, history, call),
+        );
     (call.until - call.from > limit).then(|| Violation {
         check: Check::Deadline,
         at: call.until,
@@ -164,8 +167,10 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
         .into_iter()
         .find(|(from, until)| {
             // No client can serve a task that sleeps, but one pause must be enough for a free lock.
-            let last_start = until.saturating_sub(CALM_LIMIT + demand.longest_pause);
-            let mut starts = (*from..last_start).step_by(250);
+            let is_too_long = |start: &Millis| {
+                until - start > CALM_LIMIT + longest_pause_within(demand, *start..*until)
+            };
+            let mut starts = (*from..*until).step_by(250).filter(is_too_long);
             starts.any(|from| is_starved(from, *until))
                 || outlasts_roll_calls(plan, history, *from, *until)
         })?;
@@ -174,6 +179,15 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
         at: until,
         detail: format!("the lock was free from {from} until {until} for {demand:?}"),
     })
+}
+
+/// The most of `interval` that one of the task's own pauses has taken.
+fn longest_pause_within(demand: &Demand, interval: Range<Millis>) -> Millis {
+    let overlap = |pause: &Range<Millis>| {
+        let end = pause.end.min(interval.end);
+        end.saturating_sub(pause.start.max(interval.start))
+    };
+    demand.pauses.iter().map(overlap).max().unwrap_or(0)
 }
 
 /// Finds a request that was made long after `demand`, and granted before it.

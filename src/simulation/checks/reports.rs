@@ -8,7 +8,7 @@ use super::super::time::now;
 use super::super::world::World;
 use super::holds::{has_keys, valid_until};
 use super::ledgers::has_evicted_locks;
-use super::roll_calls::{has_marker_changed, time_in_roll_calls};
+use super::roll_calls::time_in_roll_calls;
 use super::{Check, Violation};
 use crate::answer::MasterAnswer;
 use crate::error::{Error, ErrorKind};
@@ -16,6 +16,7 @@ use crate::lock::{Held, PeriodRun, Released, Status, Verdict};
 use crate::master::FaultKind;
 use crate::master::commands::queue::RENEW_EVERY;
 use crate::quorum::{MAX_READERS, quorum_of};
+use crate::sys::lock;
 use std::time::Duration;
 
 /// A queued caller reports the answers to the first waiter's latest attempt, which can be this old.
@@ -62,12 +63,21 @@ fn is_lockout(plan: &Plan, history: &History, call: &Call, error: &Error) -> boo
 
 /// The health during `call`, and since the answers that its error may report.
 fn health_of<'a>(plan: &'a Plan, history: &'a History, call: &Call, error: &Error) -> Health<'a> {
-    let age = if error.waiters_ahead() > 0 {
+    Health::during(
+        plan,
+        history,
+        call.from.saturating_sub(answer_age(error)),
+        call.until,
+    )
+}
+
+/// How much older than its call the answers in `error` can be.
+fn answer_age(error: &Error) -> Millis {
+    if error.waiters_ahead() > 0 {
         ANSWER_AGE
     } else {
         0
-    };
-    Health::during(plan, history, call.from.saturating_sub(age), call.until)
+    }
 }
 
 /// The competing holds that come within `margin` of `call`.
@@ -312,7 +322,13 @@ fn is_wrongly_blamed(
         Some(FaultKind::NotAdmitted)
             if !error.is_unreachable()
                 && plan.procedure.is_some()
-                && has_marker_changed(history, request.built + RECOVERY, call.until) =>
+                && is_first_to_meet_new_marker(
+                    history,
+                    call,
+                    error,
+                    answer.index(),
+                    health.server_of(master),
+                ) =>
         {
             true
         }
@@ -330,6 +346,43 @@ fn is_wrongly_blamed(
     !is_explained
         && health.is_link_healthy(request.client, master)
         && !health.met_silence(request.client, master)
+}
+
+/// Whether the marker of `server`, at `index` in the handle's list, has changed since the handle last had
+/// to notice that. Only a grant checks the marker, so denied and cancelled calls prove nothing.
+fn is_first_to_meet_new_marker(
+    history: &History,
+    call: &Call,
+    error: &Error,
+    index: usize,
+    server: usize,
+) -> bool {
+    let request = &call.request;
+    let has_met_marker = |earlier: &Call| match &earlier.error {
+        Some(error) => {
+            let answer = error.masters().get(index);
+            answer.is_some_and(|it| it.answer().fault_kind() == Some(FaultKind::NotAdmitted))
+        }
+        None => {
+            let mut holds = history.holds.iter();
+            holds.any(|hold| hold.request.client == request.client && hold.from == earlier.until)
+        }
+    };
+
+    // Reading the marker again takes a moment, and other calls can run into that.
+    let answered_from = call.from.saturating_sub(answer_age(error) + TIMEOUT);
+    let mut earlier = history.calls.iter().filter(|earlier| {
+        earlier.request.client == request.client && earlier.until < answered_from
+    });
+    let noticed = earlier.rfind(|earlier| has_met_marker(earlier));
+    let since = noticed
+        .map_or(0, |earlier| earlier.from)
+        .max(request.built + RECOVERY);
+
+    let changes = lock(&history.markers);
+    changes
+        .iter()
+        .any(|change| change.server == server && (since..=call.until).contains(&change.at))
 }
 
 fn met_silence(health: Health<'_>, request: &Request) -> bool {

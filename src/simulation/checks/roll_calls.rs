@@ -3,14 +3,16 @@
 //! A loss is *harmless* if all masters lose their markers at once, no process ends, and no long hold
 //! loses its keys. It must cost one roll call and nothing else.
 
-use super::super::health::{Health, RECOVERY};
+use super::super::health::Health;
 use super::super::history::{Call, History, Hold};
 use super::super::network::MarkerChange;
-use super::super::plan::{FOREVER, Fault, Kind, Millis, Plan, ROLL_CALL, SHORT_HOLD, TIMEOUT};
+use super::super::plan::{
+    CONNECT_TIMEOUT, FOREVER, Fault, Kind, Millis, Plan, ROLL_CALL, ROLL_CALL_LIMIT, SHORT_HOLD,
+    TIMEOUT,
+};
 use super::reports::lacks_witnesses;
 use super::{Check, Violation};
 use crate::lock::Restarts;
-use crate::master::FaultKind;
 use crate::quorum::{Marker, MarkerState, ServerTime, quorum_of};
 use crate::sys::lock;
 use std::collections::BTreeSet;
@@ -22,9 +24,6 @@ pub(super) const LATE_OBJECTION: &str = "an objection after a roll call";
 
 /// The longest round trip without a delay.
 const READING: Millis = 4;
-/// How long a request waits for a roll call at most.
-const WAIT_LIMIT: Millis = 2 * (ROLL_CALL + CONNECT_TIMEOUT);
-const CONNECT_TIMEOUT: Millis = 1_000;
 
 /// The time in which one master had a *fresh* marker, without being declared new.
 #[derive(Clone, Copy)]
@@ -99,43 +98,25 @@ pub(super) fn roll_call_allowance(plan: &Plan, history: &History, call: &Call) -
 
     // After each of two roll calls, a wait gets at least the time of one attempt.
     let waited = time_in_roll_calls(history, call.from, call.until);
-    let may_meet_one = waited > 0 || may_end_roll_call_late(plan, history, call);
-    let attempts = if may_meet_one { 2 * TIMEOUT } else { 0 };
-    waited + attempts + if may_miss_the_end { WAIT_LIMIT } else { 0 }
+    let attempts = if waited > 0 { 2 * TIMEOUT } else { 0 };
+    waited + attempts + if may_miss_the_end { ROLL_CALL_LIMIT } else { 0 }
 }
 
-/// Whether a quarantine that ends about the time of `call` had begun during a roll call. A client
-/// reads the roll call's other masters again only once they can complete a quorum.
-fn may_end_roll_call_late(plan: &Plan, history: &History, call: &Call) -> bool {
-    let recently = call.from.saturating_sub(plan.quarantine() + RECOVERY)..call.until;
-    let mut changes = successions(history).into_iter().map(|(change, _)| change);
-    changes.any(|change| {
-        change.marker.is_some_and(is_quarantine)
-            && recently.contains(&change.at)
-            && time_in_roll_calls(history, change.at, change.at + TIMEOUT) > 0
-    })
-}
-
-/// Whether any server's marker has changed in `from..=until`, so that clients must read it again.
-pub(super) fn has_marker_changed(history: &History, from: Millis, until: Millis) -> bool {
-    let changes = lock(&history.markers);
-    changes.iter().any(|it| (from..=until).contains(&it.at))
-}
-
-/// How long a call that has met a flush may wait to learn whether a roll call follows. Until it has
-/// read a changed marker, it cannot tell that from a flush.
-pub(super) fn flush_allowance(history: &History, call: &Call) -> Millis {
+/// How long a call that has met a flush may wait to learn whether a roll call follows.
+pub(super) fn flush_allowance(plan: &Plan, history: &History, call: &Call) -> Millis {
+    let is_missing = |(change, next): &(MarkerChange, Option<MarkerChange>)| {
+        change.marker.is_none()
+            && call.request.list.contains(&change.server)
+            && change.at <= call.until
+            && next.is_none_or(|next| next.at + CONNECT_TIMEOUT >= call.until)
+    };
     let erases = |fault: &Fault| {
         matches!(fault.0, Kind::Flush(_) | Kind::Evict(_) | Kind::Fill(..)) && fault.1 <= call.until
     };
-    let answers = call.error.iter().flat_map(|error| error.masters());
-    let mut faults = answers.filter_map(|answer| answer.answer().fault_kind());
-    let may_be_flushed = history.faults.iter().any(erases)
-        || has_marker_changed(history, call.from.saturating_sub(RECOVERY), call.until);
-    match faults.any(|kind| kind == FaultKind::NotAdmitted) && may_be_flushed {
-        true => CONNECT_TIMEOUT,
-        false => 0,
-    }
+    let may_expect_one = plan.restarts == Restarts::Guarded
+        && history.faults.iter().any(erases)
+        && successions(history).iter().any(is_missing);
+    if may_expect_one { CONNECT_TIMEOUT } else { 0 }
 }
 
 /// Whether masters were admitted during `hold` by a roll call in which its client was frozen or cut
@@ -250,7 +231,7 @@ pub(super) fn after(plan: &Plan, history: &History) -> Option<Violation> {
     // Only one loss after another can keep a request waiting until its limit.
     let has_failed = |call: &&Call| {
         let error = call.error.as_ref().filter(|_| {
-            call.until < end && time_in_roll_calls(history, call.from, call.until) < WAIT_LIMIT
+            call.until < end && time_in_roll_calls(history, call.from, call.until) < ROLL_CALL_LIMIT
         });
         error.is_some_and(|error| {
             !lacks_witnesses(error) && (error.is_unreachable() || error.is_too_slow())

@@ -127,10 +127,11 @@ impl Task<'_> {
 
     async fn back_off(self, demand: usize) {
         let pause = up_to(RETRY * self.client.tasks.min(5) as u64);
+        let interval = now()..now() + pause;
+        self.world.history.borrow_mut().demands[demand]
+            .pauses
+            .push(interval);
         sleep(pause).await;
-
-        let longest = &mut self.world.history.borrow_mut().demands[demand].longest_pause;
-        *longest = pause.max(*longest);
     }
 
     /// Leaves it to `Lock::run` to cancel the work and to release.

@@ -175,7 +175,7 @@ impl<'a> Task<'a> {
             request,
             from: now(),
             until: FOREVER,
-            longest_pause: 0,
+            pauses: Vec::new(),
         });
 
         let end = move || self.world.history.borrow_mut().demands[index].until = now();
