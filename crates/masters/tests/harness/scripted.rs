@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorumlock_masters::{
     CommandError, ConnectFault, Fault, FaultRule, Reply, ScriptedMaster, Server, Stopwatch, Wire,
-    eventually, pause,
+    eventually,
 };
 
 const SOON: Duration = Duration::from_secs(10);
