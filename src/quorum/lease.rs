@@ -157,6 +157,7 @@ impl QuorumConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn lease(ttl: Duration) -> Result<Lease, BadInput> {
         Lease::new(ttl, Drift::default(), MAX_TTL)
@@ -198,14 +199,14 @@ mod tests {
     fn the_max_ttl_is_a_setting() {
         let longest = Duration::from_secs(60);
         assert!(Lease::new(longest, Drift::default(), longest).is_ok());
-        assert!(matches!(
+        assert_matches!(
             Lease::new(
                 longest + Duration::from_millis(1),
                 Drift::default(),
                 longest
             ),
             Err(BadInput::TtlTooLong { .. })
-        ));
+        );
     }
 
     #[test]

@@ -128,15 +128,6 @@ pub(super) struct Outage {
     pub(super) loses_keys: bool,
 }
 
-/// Ends an interval of the history when it is dropped, also by a cancellation.
-pub(super) struct OnDrop<F: FnMut()>(pub(super) F);
-
-impl<F: FnMut()> Drop for OnDrop<F> {
-    fn drop(&mut self) {
-        (self.0)();
-    }
-}
-
 impl Request {
     /// Whether `other` counts against this request's [`limit`](Self::limit).
     pub(super) fn competes_with(&self, other: &Self) -> bool {

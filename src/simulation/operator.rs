@@ -1,7 +1,7 @@
 //! The operator, who follows the manual's procedures and runs each command until it succeeds.
 
 use super::checks::Check;
-use super::history::{OnDrop, Outage};
+use super::history::Outage;
 use super::plan::{Data, FOREVER, NEXT_MAX_TTL, Procedure, TIMEOUT, TTL};
 use super::time::{now, sleep, span, together, unless};
 use super::world::{Settings, World};
@@ -9,6 +9,7 @@ use crate::engine::Membership;
 use crate::error::Error;
 use crate::lock::{Redlock, Restarts};
 use crate::quorum::quorum_of;
+use std::mem::DropGuard;
 use tokio::sync::watch;
 
 pub(super) async fn follow(world: &World<'_>, procedure: &Procedure) {
@@ -169,7 +170,7 @@ async fn repair(world: &World<'_>) {
                 .all(|master| master.membership == Membership::Member)
         {
             world.history.borrow_mut().accepts_loss = true;
-            let _accepted = OnDrop(|| {
+            let _accepted = DropGuard::new((), |()| {
                 let history = &mut *world.history.borrow_mut();
                 history.accepts_loss = false;
                 history.fences.clear();

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// The age from which a hold also counts as [`State::HeldLong`]. The alert for a stuck lock adds its
 /// own delay, and should fire within a quarter of an hour.
-const LONG_HOLD: Duration = Duration::from_secs(600);
+const LONG_HOLD: Duration = Duration::from_mins(10);
 /// A busy handle reports after each batch of events, which is too often to visit all of its locks.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 

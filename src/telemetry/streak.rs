@@ -37,7 +37,7 @@ const SAMPLES_TO_FORGET: u32 = 5;
 /// whenever it forks for a snapshot, and that would otherwise prolong the streak for ever.
 const LULL: u32 = 12;
 /// Overdue replies that are farther apart are unrelated, as when a firewall drops idle sockets.
-const MAX_GAP: Duration = Duration::from_secs(120);
+const MAX_GAP: Duration = Duration::from_mins(2);
 
 /// One master's overdue replies, with few prompt ones in between. By default there are none.
 #[derive(Clone, Copy, Debug, Default)]

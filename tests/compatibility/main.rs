@@ -19,6 +19,7 @@ use quorumlock::{Fence, Job, Membership, Parts, Period, Redlock, Released};
 use quorumlock_masters::{Fleet, MARKER, Postgres, Server, Shift};
 use redis::aio::MultiplexedConnection;
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::path::Path;
 use std::time::SystemTime;
 use support::{completes, eventually, ms, secs};
@@ -231,7 +232,7 @@ async fn postgres_tables_work_before_and_after_reinstalling() {
             .unwrap();
         assert_eq!(repeated, Once::Again(Some("receipt".to_owned())));
         let changed = barriers::once(&transaction, "payment", "200").await;
-        assert!(matches!(changed, Err(Refused::OtherPayload)), "{changed:?}");
+        assert_matches!(changed, Err(Refused::OtherPayload));
     }
 }
 

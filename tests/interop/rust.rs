@@ -4,6 +4,7 @@ use crate::{EXTENDED_TTL, SOON, TTL, assert_excluded, assert_extended, connect, 
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::Fleet;
 use rslock::{Lock, LockError, LockManager};
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -23,10 +24,7 @@ async fn both(size: usize) -> (Fleet, Redlock, LockManager) {
 
 async fn assert_refused(manager: &LockManager, resource: &str) {
     let refused = manager.lock(resource, TTL).await;
-    assert!(
-        matches!(refused, Err(LockError::Unavailable)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(LockError::Unavailable));
 }
 
 /// Acquires `job` with rslock, retrying until it is free.

@@ -9,6 +9,7 @@ use quorumlock::postgres::Locks;
 use quorumlock::{Loss, Released, RunError};
 use quorumlock_masters::Postgres;
 use quorumlock_masters::{Rule, Stopwatch, pause};
+use std::assert_matches;
 
 /// Ends all other sessions of the database.
 const END_OTHERS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
@@ -40,10 +41,7 @@ async fn terminated_session_is_reported_at_once() {
         std::future::pending::<()>().await;
     });
     let lost = work.await.unwrap_err();
-    assert!(
-        matches!(lost, RunError::Lost { output: None, .. }),
-        "{lost}"
-    );
+    assert_matches!(lost, RunError::Lost { output: None, .. }, "{lost}");
 }
 
 #[tokio::test]
@@ -79,10 +77,7 @@ async fn release_reports_a_session_that_ended_during_short_work() {
         relay.answers(Rule::Pass);
     };
     let (reported, ()) = tokio::join!(work, deliver);
-    assert!(
-        matches!(reported, Err(RunError::Lost { .. })),
-        "{reported:?}"
-    );
+    assert_matches!(reported, Err(RunError::Lost { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,7 @@
 //! The examples run and print the expected output.
 
 use quorumlock_masters::Fleet;
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -79,8 +80,9 @@ fn election() {
         .lines()
         .filter_map(|line| line.split_once(" leads in term "))
         .collect();
-    assert!(
-        matches!(leaders[..], [("\"web-1:8080\"", _), ("\"web-2:8080\"", _)]),
+    assert_matches!(
+        leaders[..],
+        [("\"web-1:8080\"", _), ("\"web-2:8080\"", _)],
         "{stdout}"
     );
 }

@@ -4,6 +4,7 @@ use crate::examples::example;
 use crate::fixture::connect;
 use quorumlock::{Error, Redlock, Verdict};
 use quorumlock_masters::Fleet;
+use std::assert_matches;
 use std::process::{Command, Output};
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ async fn another_handle_sees_the_lock_and_releases_it_by_its_token() -> Result<(
 
     let parts = ours.lock("deploy").acquire().await?.into_parts();
     let verdict = theirs.status("deploy").await?.verdict();
-    assert!(matches!(verdict, Verdict::Held { .. }), "{verdict:?}");
+    assert_matches!(verdict, Verdict::Held { .. });
 
     theirs.release("deploy", parts.token()).await?;
     assert_eq!(theirs.status("deploy").await?.verdict(), Verdict::Free);

@@ -3,6 +3,7 @@
 use crate::support::passed_in_subprocess_with;
 use crate::{connect, flush_events, watch};
 use quorumlock_masters::Fleet;
+use std::assert_matches;
 use std::process::Command;
 use tracing::Level;
 
@@ -28,10 +29,7 @@ async fn a_subscriber_gets_one_warning() {
 
     let mut events = watch.captured.events();
     events.retain(|event| event.message.contains(MISTYPED));
-    assert!(
-        matches!(&*events, [event] if event.level == Level::WARN),
-        "{events:?}"
-    );
+    assert_matches!(&*events, [event] if event.level == Level::WARN, "{events:?}");
 }
 
 #[tokio::test]

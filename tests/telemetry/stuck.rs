@@ -6,6 +6,7 @@ use crate::{Watch, connect, flush_events, ms, secs, watch};
 use quorumlock::Period;
 use quorumlock::any::Locks;
 use quorumlock_masters::Fleet;
+use std::assert_matches;
 use std::process::{Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
@@ -121,10 +122,7 @@ async fn long_holds_are_logged_once_and_counted(watch: &Watch, locks: Locks) {
     assert_eq!(logged(watch, "own", "hangs").len(), 2);
     for name in ["own", "read"] {
         let events = logged(watch, name, "longer than its TTL");
-        assert!(
-            matches!(&*events, [event] if event.level == Level::INFO),
-            "{events:?}"
-        );
+        assert_matches!(&*events, [event] if event.level == Level::INFO, "{events:?}");
     }
 
     // The guards still exist, but nothing is counted for them. The last batch may be under way.

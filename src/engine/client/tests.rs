@@ -22,6 +22,7 @@ use crate::quorum::{
 };
 use crate::sys::clock;
 use redis::Value;
+use std::assert_matches;
 use tokio::sync::oneshot::Receiver;
 
 const TTL: Duration = Duration::from_secs(30);
@@ -331,7 +332,7 @@ fn millis(millis: u64) -> Duration {
 #[track_caller]
 fn assert_extended_or_unsure(outcome: ExtendOutcome, is_extended: bool) {
     if is_extended {
-        assert!(matches!(outcome, ExtendOutcome::Extended { .. }));
+        assert_matches!(outcome, ExtendOutcome::Extended { .. });
     } else {
         assert_eq!(outcome, ExtendOutcome::Unsure);
     }

@@ -200,6 +200,7 @@ pub(crate) fn parse_counter(reply: &Value) -> Result<Option<u64>, Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn a_counter_beyond_the_largest_token_is_a_fault() {
@@ -217,7 +218,7 @@ mod tests {
         for (floors, raised) in [(None, counter_of(b"a")), (Some(&floors), floors.of(b"a"))] {
             let cmd = restore(&keys, &[Fence::new(7)], b"admission", floors, true);
             let first_key = cmd.args_iter().nth(3);
-            assert!(matches!(first_key, Some(redis::Arg::Simple(key)) if key == raised));
+            assert_matches!(first_key, Some(redis::Arg::Simple(key)) if key == raised);
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::master::{IfUnrecorded, merge};
 use crate::quorum::{Fence, Kind, Moment, Readers, ServerTime, Token};
 use quorumlock_masters::{CommandError, Reply, Server, Wire};
 use redis::{Cmd, Value};
+use std::assert_matches;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
@@ -405,7 +406,7 @@ async fn subscribers_are_notified_of_releases() {
     // No subscriber yet.
     native("a");
     subscriber.set_subscribed(b"a", true).await.unwrap();
-    assert!(matches!(next(&mut pushes).await, Some(Push::Subscribed(key)) if &*key == b"a"));
+    assert_matches!(next(&mut pushes).await, Some(Push::Subscribed(key)) if &*key == b"a");
     let releases: [&dyn Fn(); 3] = [
         &|| native("a"),
         &|| release(DeleteCommand::Script, &["a"], NotifyMode::Publish),
@@ -413,7 +414,7 @@ async fn subscribers_are_notified_of_releases() {
     ];
     for release_once in releases {
         release_once();
-        assert!(matches!(next(&mut pushes).await, Some(Push::Released(key, _)) if &*key == b"a"));
+        assert_matches!(next(&mut pushes).await, Some(Push::Released(key, _)) if &*key == b"a");
     }
     // Neither silent deletes nor unsubscribed keys produce a message before the connection closes.
     release(DeleteCommand::Script, &["a"], NotifyMode::Silent);
@@ -421,5 +422,5 @@ async fn subscribers_are_notified_of_releases() {
     subscriber.set_subscribed(b"a", false).await.unwrap();
     native("a");
     memory.fail();
-    assert!(matches!(next(&mut pushes).await, Some(Push::Closed)));
+    assert_matches!(next(&mut pushes).await, Some(Push::Closed));
 }

@@ -4,7 +4,7 @@ mod locks;
 mod periodic;
 
 use super::checks;
-use super::history::{Call, Demand, OnDrop, Request};
+use super::history::{Call, Demand, Request};
 use super::plan::{Client, FOREVER, Fault, Job, Kind, Millis};
 use super::time::{now, sleep, sleep_until, span, together, unless, up_to};
 use super::world::World;
@@ -13,6 +13,7 @@ use crate::lock::{Held, Lock, Redlock};
 use crate::sys::random;
 use futures_util::future::{join, select};
 use std::cell::Cell;
+use std::mem::DropGuard;
 use std::pin::pin;
 
 /// Half of the clients adopt new settings this much later, which is longer than a quarantine.
@@ -178,8 +179,8 @@ impl<'a> Task<'a> {
             pauses: Vec::new(),
         });
 
-        let end = move || self.world.history.borrow_mut().demands[index].until = now();
-        (index, OnDrop(end))
+        let end = move |()| self.world.history.borrow_mut().demands[index].until = now();
+        (index, DropGuard::new((), end))
     }
 
     fn call(self, request: &Request) -> Calling<'a> {
@@ -200,7 +201,7 @@ impl<'a> Task<'a> {
     /// adopted lock.
     async fn hold(self, request: &Request, held: &Held, asked: Option<Millis>, work: impl Future) {
         let index = checks::begin_hold(self.world, request, held, asked);
-        let _hold = OnDrop(|| checks::end_hold(self.world, index));
+        let _hold = DropGuard::new((), |()| checks::end_hold(self.world, index));
         unless(checks::watch_validity(self.world, request, held), work).await;
     }
 

@@ -1,7 +1,7 @@
 //! One call of a periodic job, and the checks of its result.
 
 use super::super::checks::{self, Check};
-use super::super::history::{Hold, OnDrop, Request};
+use super::super::history::{Hold, Request};
 use super::super::plan::{FOREVER, Job, Millis};
 use super::super::time::{now, span};
 use super::Task;
@@ -9,6 +9,7 @@ use crate::lock::{Period, RunError};
 use crate::master::period_record_of;
 use crate::quorum::quorum_of;
 use std::cell::Cell;
+use std::mem::DropGuard;
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
@@ -92,7 +93,9 @@ impl<'a> Task<'a> {
             from: now(),
             until: FOREVER,
         });
-        OnDrop(move || self.world.history.borrow_mut().end_validity(index))
+        DropGuard::new((), move |()| {
+            self.world.history.borrow_mut().end_validity(index)
+        })
     }
 
     fn is_on_a_quorum(self, request: &Request, (_, start): Key) -> bool {

@@ -6,6 +6,7 @@ use quorumlock::guarded::Proof;
 use quorumlock::postgres::barriers::{self, Once, Refused};
 use quorumlock::postgres::tokio_postgres::{Client, IsolationLevel};
 use quorumlock_masters::{PgBouncer, Postgres};
+use std::assert_matches;
 use std::time::Duration;
 
 fn proof(fence: u64, token: &str) -> Proof {
@@ -86,10 +87,7 @@ async fn a_second_writer_waits_for_the_first_and_is_judged_by_it() {
             let (first_try, retried) = waiting.await.unwrap();
             match level {
                 IsolationLevel::ReadCommitted => assert_eq!(first_try.is_ok(), passes),
-                _ => assert!(
-                    matches!(first_try, Err(Refused::TryAgain(_))),
-                    "{first_try:?}"
-                ),
+                _ => assert_matches!(first_try, Err(Refused::TryAgain(_))),
             }
             assert_eq!(retried.is_ok(), passes, "{retried:?}");
             assert_eq!(retried.is_err_and(|error| error.is_stale()), !passes);
@@ -150,7 +148,7 @@ async fn each_resource_has_numbers_of_its_own_whatever_its_name() {
     let other = barriers::fence(&transaction, "b", &proof)
         .await
         .unwrap_err();
-    assert!(matches!(other, Refused::OtherResource { .. }), "{other}");
+    assert_matches!(other, Refused::OtherResource { .. }, "{other}");
     assert!(!other.is_stale());
     transaction.commit().await.unwrap();
     let known = ledger

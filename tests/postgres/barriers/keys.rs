@@ -7,6 +7,7 @@ use quorumlock::guarded::Proof;
 use quorumlock::postgres::barriers::{self, Once, Refused};
 use quorumlock::postgres::tokio_postgres::{Client, IsolationLevel};
 use quorumlock_masters::Postgres;
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Barrier;
@@ -179,15 +180,15 @@ async fn misuse_is_reported_and_leaves_nothing() {
     let ledger = Ledger::without_barriers();
     let mut client = ledger.client().await;
     let refused = pay_or_fail(&mut client, LEVELS[0], "k").await.unwrap_err();
-    assert!(matches!(refused, Refused::NotInstalled), "{refused}");
+    assert_matches!(refused, Refused::NotInstalled, "{refused}");
     let own = client.execute("UPDATE nowhere SET x = 1", &[]).await;
     let own = Refused::from(own.unwrap_err());
-    assert!(matches!(own, Refused::Server(_)), "{own}");
+    assert_matches!(own, Refused::Server(_), "{own}");
     barriers::install(&mut client).await.unwrap();
 
     let early = client.transaction().await.unwrap();
     let refused = barriers::store(&early, "k", "r").await.unwrap_err();
-    assert!(matches!(refused, Refused::NotClaimed), "{refused}");
+    assert_matches!(refused, Refused::NotClaimed, "{refused}");
     let refused = barriers::once(&early, "k", "p").await.unwrap_err();
     assert!(
         refused
@@ -199,11 +200,11 @@ async fn misuse_is_reported_and_leaves_nothing() {
     pay(&mut client, LEVELS[0], "k").await.unwrap();
     let other = client.transaction().await.unwrap();
     let refused = barriers::once(&other, "k", "7 pays 200").await.unwrap_err();
-    assert!(matches!(refused, Refused::OtherPayload), "{refused}");
+    assert_matches!(refused, Refused::OtherPayload, "{refused}");
     other.rollback().await.unwrap();
     let twice = client.transaction().await.unwrap();
     let refused = barriers::store(&twice, "k", "another").await.unwrap_err();
-    assert!(matches!(refused, Refused::NotClaimed), "{refused}");
+    assert_matches!(refused, Refused::NotClaimed, "{refused}");
     twice.rollback().await.unwrap();
 
     let odd = client.transaction().await.unwrap();

@@ -4,6 +4,7 @@ use super::accounts::Ledger;
 use quorumlock::Fence;
 use quorumlock::guarded::Proof;
 use quorumlock::postgres::barriers::{self, Refused};
+use std::assert_matches;
 
 const RELEASED: &str = include_str!("../../compatibility/fixtures/0.1.0-first/barriers.sql");
 
@@ -52,7 +53,7 @@ async fn released_rows_stay_outside_any_namespace() {
     let ledger = Ledger::without_barriers();
     ledger.database.sql(RELEASED).unwrap();
     let missing = write(&ledger, "shop", "account", 1).await;
-    assert!(matches!(missing, Err(Refused::NotInstalled)), "{missing:?}");
+    assert_matches!(missing, Err(Refused::NotInstalled));
     for _ in 0..2 {
         let stale = write(&ledger, "", "account", 1).await.unwrap_err();
         assert_eq!(stale.seen(), Fence::new(7));

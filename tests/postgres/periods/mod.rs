@@ -10,6 +10,7 @@ use crate::{client, locks};
 use quorumlock::postgres::{Key, Lock, Locks};
 use quorumlock::{Error, Job, Period};
 use quorumlock_masters::Postgres;
+use std::assert_matches;
 use std::time::SystemTime;
 use tokio::task::JoinSet;
 
@@ -133,7 +134,7 @@ async fn a_thousand_tasks_that_find_the_lock_held_share_their_reads() {
     let check = locks.lock("job").wait(ms(0));
     let checks = (0..1_000).map(|_| check.clone().acquire_if_due(day(1)));
     for job in JoinSet::from_iter(checks).join_all().await {
-        assert!(matches!(job.unwrap(), Job::Done { released: None, .. }));
+        assert_matches!(job.unwrap(), Job::Done { released: None, .. });
     }
 
     // The holder, and one each for a try, the holder's name and the record.

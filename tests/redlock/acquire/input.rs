@@ -5,6 +5,7 @@ use crate::fixture::{SHORTLY, connect, default_timeouts};
 use crate::support::patient;
 use quorumlock::{BadInput, Error, ErrorKind, Parts, Redlock, Released};
 use quorumlock_masters::{Fleet, MARKER, Relay, Request, Rule, ScriptedMaster, eventually};
+use std::assert_matches;
 use std::error::Error as _;
 use std::time::Duration;
 
@@ -70,14 +71,14 @@ async fn case_29_impossible_times_are_refused_before_a_byte_is_sent() {
         secs(60) + ms(1),
     ] {
         let error = redlock.lock("a").ttl(ttl).try_acquire().await.unwrap_err();
-        assert!(matches!(bad_input(&error), BadInput::TtlTooLong { .. }));
+        assert_matches!(bad_input(&error), BadInput::TtlTooLong { .. });
         let error = redlock.lock("a").ttl(ttl).acquire().await.unwrap_err();
-        assert!(matches!(bad_input(&error), BadInput::TtlTooLong { .. }));
+        assert_matches!(bad_input(&error), BadInput::TtlTooLong { .. });
         let error = guard.extend(ttl).await.unwrap_err();
-        assert!(matches!(bad_input(&error), BadInput::TtlTooLong { .. }));
+        assert_matches!(bad_input(&error), BadInput::TtlTooLong { .. });
         let parts = Parts::new("a", "token").ttl(ttl);
         let error = redlock.adopt(parts).await.unwrap_err();
-        assert!(matches!(bad_input(&error), BadInput::TtlTooLong { .. }));
+        assert_matches!(bad_input(&error), BadInput::TtlTooLong { .. });
     }
     for ttl in [Duration::ZERO, Duration::from_micros(900)] {
         let error = redlock.lock("a").ttl(ttl).acquire().await.unwrap_err();
@@ -87,14 +88,14 @@ async fn case_29_impossible_times_are_refused_before_a_byte_is_sent() {
     }
     for ttl in [ms(1), ms(2), Duration::from_micros(2_999)] {
         let error = redlock.lock("a").ttl(ttl).acquire().await.unwrap_err();
-        assert!(matches!(bad_input(&error), BadInput::TtlWithinDrift { .. }));
+        assert_matches!(bad_input(&error), BadInput::TtlWithinDrift { .. });
     }
     // 302 ms is the drift allowance of 30 s: 1 % and 2 ms.
     for min_validity in [Duration::MAX, secs(30), ms(30_000 - 302)] {
         let lock = redlock.lock("a").ttl(secs(30)).min_validity(min_validity);
         let error = lock.acquire().await.unwrap_err();
         let reason = bad_input(&error);
-        assert!(matches!(reason, BadInput::ValidityOutOfReach { .. }));
+        assert_matches!(reason, BadInput::ValidityOutOfReach { .. });
     }
     assert!(guard.is_held(), "a refused extension changes nothing");
     guard.release().await.unwrap();
@@ -151,7 +152,7 @@ async fn case_29_the_max_ttl_of_all_works_on_a_real_server() {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     let lock = redlock.lock("a").ttl(century + ms(1));
     let error = lock.try_acquire().await.unwrap_err();
-    assert!(matches!(bad_input(&error), BadInput::TtlTooLong { .. }));
+    assert_matches!(bad_input(&error), BadInput::TtlTooLong { .. });
     fleet.assert_no_key("a", SHORTLY);
 }
 

@@ -5,6 +5,7 @@ use crate::fixture::{SHORTLY, connect, connect_with};
 use crate::support::{await_admission, between_polls};
 use quorumlock::{Error, ErrorKind, FaultKind, KeyState, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, Server, Stopwatch, eventually};
+use std::assert_matches;
 
 /// Makes one server a replica of another, and waits until it follows.
 fn replicate(of: &Server, replica: &Server) {
@@ -36,10 +37,7 @@ async fn case_33_a_replica_is_no_master() {
     assert_eq!(guard.grants(), 2);
     let status = redlock.status("a").await.unwrap();
     let replica = status.masters()[1].state();
-    assert!(
-        matches!(replica, KeyState::Failed(fault) if fault.kind() == FaultKind::Replica),
-        "{replica:?}"
-    );
+    assert_matches!(replica, KeyState::Failed(fault) if fault.kind() == FaultKind::Replica);
     guard.extend(secs(30)).await.unwrap();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     fleet.assert_no_key("a", SHORTLY);
@@ -134,8 +132,9 @@ async fn case_33_a_master_that_becomes_a_replica_stops_nothing() {
     fleet[2].kill();
     let error = redlock.lock("a").try_acquire().await.unwrap_err();
     let reported = faults(&error)[1];
-    assert!(
-        matches!(reported, Some(FaultKind::ReadOnly | FaultKind::Replica)),
+    assert_matches!(
+        reported,
+        Some(FaultKind::ReadOnly | FaultKind::Replica),
         "{error}"
     );
     fleet.assert_no_key("a", SHORTLY);

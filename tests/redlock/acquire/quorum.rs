@@ -5,6 +5,7 @@ use crate::fixture::{SHORTLY, connect, connect_with, default_timeouts};
 use crate::support::{await_admission, patient};
 use quorumlock::{Answer, ErrorKind, FaultKind, KeyState, Released, Verdict};
 use quorumlock_masters::{Fleet, Relay, Stopwatch, eventually};
+use std::assert_matches;
 use std::error::Error as _;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -186,10 +187,7 @@ async fn case_38_the_holder_is_known_while_a_master_is_down() {
         assert_eq!(status.verdict(), held);
         assert_eq!((status.answered(), status.quorum()), (2, 2));
         let states: Vec<_> = status.masters().iter().map(|of| of.state()).collect();
-        assert!(
-            matches!(states[0], KeyState::Failed(fault) if fault.kind() != FaultKind::Timeout),
-            "{states:?}"
-        );
+        assert_matches!(states[0], KeyState::Failed(fault) if fault.kind() != FaultKind::Timeout, "{states:?}");
         for state in &states[1..] {
             let KeyState::Held { token, ttl_left } = state else {
                 panic!("{state:?}");

@@ -6,6 +6,7 @@ use crate::fixture::{SHORTLY, connect, connect_all_with, default_timeouts};
 use crate::support::{await_admission, patient};
 use quorumlock::{ErrorKind, FaultKind, Released};
 use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster, Stopwatch, eventually};
+use std::assert_matches;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_36_full_memory_stops_acquiring_but_neither_extension_nor_release() {
@@ -69,8 +70,9 @@ async fn case_36_a_script_without_the_right_to_delete_is_no_permission() {
     assert!(watch.elapsed() < secs(2), "{:?}", watch.elapsed());
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     for reported in faults(&error) {
-        assert!(
-            matches!(reported, Some(FaultKind::NoPermission | FaultKind::Timeout)),
+        assert_matches!(
+            reported,
+            Some(FaultKind::NoPermission | FaultKind::Timeout),
             "{error}"
         );
     }

@@ -5,6 +5,7 @@ use crate::support::ms;
 use quorumlock::blocking::{Guard, Held, Lock, Owner, Redlock};
 use quorumlock::{ErrorKind, Loss, Parts, Released, RunError, Verdict};
 use quorumlock_masters::{Fleet, Stopwatch};
+use std::assert_matches;
 use std::fmt;
 use std::sync::mpsc;
 use std::thread;
@@ -161,7 +162,7 @@ fn work_continues_after_loss_until_it_checks_and_then_fails() {
     let outcome = request().run(|held| {
         steal(&fleet, "a");
         let loss = held.lost_within(SOON);
-        assert!(matches!(loss, Some(Loss::NotOurs { .. })), "{loss:?}");
+        assert_matches!(loss, Some(Loss::NotOurs { .. }));
         assert_eq!(
             (held.is_held(), held.loss(), held.lost()),
             (false, loss, loss)

@@ -3,6 +3,7 @@
 use super::fixture::Fixture;
 use crate::fixture::soon;
 use quorumlock::{Answer, BadInput, ErrorKind, KeyState, Released, Verdict};
+use std::assert_matches;
 use std::error::Error as _;
 use std::time::Duration;
 
@@ -159,7 +160,7 @@ pub(crate) async fn distinguishes_error_kinds(fixture: &Fixture) {
         assert_eq!(cause, BadInput::TtlBelowMillisecond { ttl });
     }
     let cause = bad(lock().ttl(Duration::MAX).try_acquire().await.unwrap_err());
-    assert!(matches!(cause, BadInput::TtlTooLong { .. }));
+    assert_matches!(cause, BadInput::TtlTooLong { .. });
     let cause = bad(lock().min_validity(TTL).try_acquire().await.unwrap_err());
-    assert!(matches!(cause, BadInput::ValidityOutOfReach { .. }));
+    assert_matches!(cause, BadInput::ValidityOutOfReach { .. });
 }

@@ -3,6 +3,7 @@
 use super::fixture::Fixture;
 use crate::fixture::{SOON, soon, within};
 use quorumlock::{ErrorKind, Loss, Parts, Released};
+use std::assert_matches;
 use std::time::Duration;
 
 const TTL: Duration = Duration::from_secs(10);
@@ -118,8 +119,9 @@ pub(crate) async fn hands_over_and_adopts(fixture: &Fixture) {
         .adopt(Parts::new("adopted", "nobody"))
         .await
         .unwrap_err();
-    assert!(
-        matches!(error.loss(), Some(Loss::NotOurs { missing: 0, .. })),
+    assert_matches!(
+        error.loss(),
+        Some(Loss::NotOurs { missing: 0, .. }),
         "{error}"
     );
     let guard = other.adopt(parts).await.unwrap();
@@ -136,8 +138,9 @@ pub(crate) async fn hands_over_and_adopts(fixture: &Fixture) {
         .adopt(Parts::new("adopted", &*token))
         .await
         .unwrap_err();
-    assert!(
-        matches!(error.loss(), Some(Loss::NotOurs { foreign: 0, .. })),
+    assert_matches!(
+        error.loss(),
+        Some(Loss::NotOurs { foreign: 0, .. }),
         "{error}"
     );
     assert_eq!(

@@ -9,6 +9,7 @@ use crate::support::{block_on, connect_all, eventually, flavours, ms, patient, s
 use futures_util::future::join_all;
 use quorumlock::{Answer, Guard, Lock, Redlock, Released, Restarts, Verdict};
 use quorumlock_masters::{Cluster, Fleet, Group, Server};
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
@@ -231,10 +232,8 @@ async fn status_shows_an_evicted_lock_and_both_other_releases_free_it() {
 
     let verdict = async |name| rival.status(name).await.unwrap().verdict();
     let token = guards[0].token();
-    assert!(
-        matches!(verdict("by-token").await, Verdict::Held { token: it, .. } if it == token.as_bytes())
-    );
-    assert!(matches!(verdict("readers").await, Verdict::Shared { .. }));
+    assert_matches!(verdict("by-token").await, Verdict::Held { token: it, .. } if it == token.as_bytes());
+    assert_matches!(verdict("readers").await, Verdict::Shared { .. });
 
     rival.release("by-token", "another token").await.unwrap();
     assert_held(rival.lock("by-token"), "a wrong token").await;

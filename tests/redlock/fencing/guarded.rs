@@ -7,6 +7,7 @@ use quorumlock::{Fence, Redlock};
 use quorumlock_masters::{Fleet, Server};
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Value};
+use std::assert_matches;
 
 async fn connect_store(server: &Server) -> MultiplexedConnection {
     let client = redis::Client::open(server.url()).unwrap();
@@ -149,13 +150,13 @@ async fn any_command_of_the_caller_is_guarded() {
     // A command that fails changes no data, but its token is recorded and makes older ones stale.
     let wrong = redis::cmd("LPUSH").arg("total").arg("x").clone();
     let failed = guarded::apply(&mut store, &proof(4, "c"), "record", &wrong).await;
-    assert!(matches!(failed, Err(Refused::Server(_))), "{failed:?}");
+    assert_matches!(failed, Err(Refused::Server(_)));
     let stale = guarded::apply(&mut store, &proof(3, "a"), "record", &incr).await;
     assert_eq!(stale.unwrap_err().seen(), Some(fence(4)));
     assert_eq!(server.get("total").unwrap(), b"7");
 
     let empty = guarded::apply(&mut store, &proof(4, "c"), "record", &Cmd::new()).await;
-    assert!(matches!(empty, Err(Refused::BadCommand)), "{empty:?}");
+    assert_matches!(empty, Err(Refused::BadCommand));
 }
 
 /// A fencing token of another resource is not comparable, and is reported as misuse.

@@ -4,6 +4,7 @@ use super::{acquire_fenced, counter, counters, is_fenced_set, is_raise, ms, numb
 use crate::fixture::{SOON, assert_no_locks, connect_relayed, default_timeouts, soon};
 use quorumlock::{Answer, ErrorKind, Released};
 use quorumlock_masters::{MARKER, Network, Request, Rule};
+use std::assert_matches;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::Poll;
@@ -94,10 +95,7 @@ async fn in_second_round(network: &Network, meanwhile: impl FnOnce()) -> quoruml
 
 fn check_refused(network: &Network, error: &quorumlock::Error) {
     assert_eq!(error.kind(), ErrorKind::Held, "{error}");
-    assert!(
-        matches!(error.masters()[1].answer(), Answer::Denied),
-        "{error}"
-    );
+    assert_matches!(error.masters()[1].answer(), Answer::Denied, "{error}");
     assert_eq!(counter(&network[0], "a"), 5);
 }
 
@@ -148,10 +146,7 @@ async fn a_second_round_that_is_not_answered_is_no_lock() {
     assert!(soon(|| network.counts(is_raise)[1] == 1).await);
     let error = attempt.await.unwrap().unwrap_err();
     assert!(error.is_unreachable(), "{error}");
-    assert!(
-        matches!(error.masters()[1].answer(), Answer::Failed(_)),
-        "{error}"
-    );
+    assert_matches!(error.masters()[1].answer(), Answer::Failed(_), "{error}");
     network
         .relays
         .iter()

@@ -4,6 +4,7 @@ use super::support::{is_set, ms, release_with_retry};
 use crate::fixture::{PROMPTLY, SOON, connect_relayed};
 use quorumlock::{Guard, KeyState, Loss, Redlock, Verdict};
 use quorumlock_masters::{Fleet, Network, Server, Shift, eventually, pause};
+use std::assert_matches;
 use std::time::Duration;
 
 const TTL: Duration = ms(2_400);
@@ -35,7 +36,7 @@ async fn case_07_a_servers_clock_jumps() {
     network[0].shift_clock(Shift::Ahead(HOUR));
     let status = ours.status("a").await.unwrap();
     let first = status.masters()[0].state();
-    assert!(matches!(first, KeyState::Free), "{first:?}");
+    assert_matches!(first, KeyState::Free);
     let on_two = Verdict::Held {
         token: guard.token().into(),
         masters: 2,

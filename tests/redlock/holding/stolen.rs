@@ -7,6 +7,7 @@ use crate::fixture::{
 };
 use quorumlock::{ErrorKind, Guard, Loss, RunError};
 use quorumlock_masters::{Network, Stopwatch, pause};
+use std::assert_matches;
 use std::time::Duration;
 
 const TTL: Duration = ms(1_500);
@@ -37,10 +38,7 @@ async fn case_03_an_extension_does_not_take_back_what_another_acquired() {
     delete_everywhere(&network);
     let winner = others.lock("a").ttl(TTL).try_acquire().await.unwrap();
     let loss = lost(&loser).await;
-    assert!(
-        matches!(loss, Loss::NotOurs { missing: 0, foreign } if foreign >= 2),
-        "{loss:?}"
-    );
+    assert_matches!(loss, Loss::NotOurs { missing: 0, foreign } if foreign >= 2);
 
     let token = loser.token().to_owned();
     let watch = Stopwatch::start();
@@ -72,10 +70,7 @@ async fn case_03_an_extension_does_not_create_what_was_lost() {
     network.clear_logs();
     delete_everywhere(&network);
     let loss = lost(&guard).await;
-    assert!(
-        matches!(loss, Loss::NotOurs { missing, foreign: 0 } if missing >= 2),
-        "{loss:?}"
-    );
+    assert_matches!(loss, Loss::NotOurs { missing, foreign: 0 } if missing >= 2);
     // Its replies come after the last extension has reached every master.
     redlock.status("a").await.unwrap();
     network.clear_logs();

@@ -6,6 +6,7 @@ use crate::fixture::{
 };
 use quorumlock::{ErrorKind, Loss, Redlock, RunError};
 use quorumlock_masters::{Network, pause};
+use std::assert_matches;
 use std::fmt;
 use std::time::Duration;
 
@@ -63,15 +64,12 @@ async fn an_output_that_came_too_late_is_inside_the_error() {
         42
     });
     let error = result.await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            RunError::Lost {
-                loss: Some(Loss::Expired),
-                output: Some(42)
-            }
-        ),
-        "{error:?}"
+    assert_matches!(
+        error,
+        RunError::Lost {
+            loss: Some(Loss::Expired),
+            output: Some(42)
+        }
     );
     assert_eq!(error.into_output(), Some(42));
     network.assert_no_key("a", PROMPTLY);
@@ -86,15 +84,12 @@ async fn a_release_that_finds_it_not_ours_makes_it_lost() {
         "done"
     });
     let error = result.await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            RunError::Lost {
-                loss: None,
-                output: Some("done")
-            }
-        ),
-        "{error:?}"
+    assert_matches!(
+        error,
+        RunError::Lost {
+            loss: None,
+            output: Some("done")
+        }
     );
     only_the_thief_is_left(&network);
 }
@@ -126,7 +121,7 @@ async fn the_works_own_error_comes_first() {
         steal(&network[..2], "a");
         Err::<u8, _>(Failure::Own("stolen"))
     });
-    assert!(matches!(stolen.await.unwrap_err(), Failure::Own("stolen")));
+    assert_matches!(stolen.await.unwrap_err(), Failure::Own("stolen"));
     for server in &network[..2] {
         server.command(&["DEL", "a"]).unwrap();
     }
@@ -135,10 +130,7 @@ async fn the_works_own_error_comes_first() {
         pause(ms(200));
         Err::<u8, _>(Failure::Own("expired"))
     });
-    assert!(matches!(
-        expired.await.unwrap_err(),
-        Failure::Own("expired")
-    ));
+    assert_matches!(expired.await.unwrap_err(), Failure::Own("expired"));
     // The work succeeded, so the error is the loss and carries the output.
     let lost = lock().ttl(ms(200)).without_watchdog().try_run(|_| async {
         pause(ms(200));
@@ -179,7 +171,7 @@ async fn a_release_that_fails_hides_nothing() {
         Err::<u8, _>(Failure::Own("mine"))
     });
     let error = takes(timeout, failed).await.unwrap_err();
-    assert!(matches!(error, Failure::Own("mine")));
+    assert_matches!(error, Failure::Own("mine"));
     (0..3).for_each(|master| masters.recover(master));
     assert_emptied(&masters).await;
 }

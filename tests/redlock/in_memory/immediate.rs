@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use quorumlock::{InMemory, Loss, Membership, Redlock};
+use std::assert_matches;
 use std::time::Duration;
 
 async fn steal_many(masters: InMemory) {
@@ -10,7 +11,7 @@ async fn steal_many(masters: InMemory) {
         let guard = masters.lock(&name).acquire().await.unwrap();
         masters.steal(&name).unwrap();
         assert!(!guard.is_held(), "{name}");
-        assert!(matches!(guard.loss(), Some(Loss::NotOurs { .. })));
+        assert_matches!(guard.loss(), Some(Loss::NotOurs { .. }));
     }))
     .await;
     assert_eq!(masters.stats().lost, 200);

@@ -3,6 +3,7 @@
 use super::is_empty;
 use crate::fixture::within;
 use quorumlock::{Loss, Redlock, Released, RunError};
+use std::assert_matches;
 use std::time::Duration;
 
 /// Shorter than the watchdog's retry delay, a twentieth of the default TTL, so a loss must be
@@ -16,10 +17,7 @@ async fn stolen_lock_is_lost_at_once_and_stays_taken() {
     let guard = masters.lock("a").acquire().await.unwrap();
     let token = masters.steal("a").unwrap();
     let loss = within(AT_ONCE, "the loss", guard.lost()).await;
-    assert!(
-        matches!(loss, Loss::NotOurs { foreign: 2.., .. }),
-        "{loss:?}"
-    );
+    assert_matches!(loss, Loss::NotOurs { foreign: 2.., .. });
     assert!(!guard.is_held());
     assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
     let error = masters.lock("a").try_acquire().await.unwrap_err();
@@ -42,7 +40,7 @@ async fn work_under_a_stolen_lock_is_cancelled() {
     let RunError::Lost { loss, output: None } = error else {
         panic!("{error:?}");
     };
-    assert!(matches!(loss, Some(Loss::NotOurs { .. })), "{loss:?}");
+    assert_matches!(loss, Some(Loss::NotOurs { .. }));
 }
 
 /// Without a watchdog, only a manual extension detects the theft.
@@ -83,15 +81,12 @@ async fn lost_guard_reports_the_loss() {
         let loss = within(AT_ONCE, "the loss", masters.lose(&guard))
             .await
             .unwrap();
-        assert!(
-            matches!(
-                loss,
-                Loss::NotOurs {
-                    foreign: 0,
-                    missing: 2..
-                }
-            ),
-            "{loss:?}"
+        assert_matches!(
+            loss,
+            Loss::NotOurs {
+                foreign: 0,
+                missing: 2..
+            }
         );
         assert!(!guard.is_held() && masters.keys().is_empty());
         // It is free for the next.
@@ -110,5 +105,5 @@ async fn lose_also_deletes_a_key_that_was_still_in_flight() {
     let guard = masters.lock("a").acquire().await.unwrap();
     masters.fail(0);
     let (loss, ()) = tokio::join!(biased; masters.lose(&guard), async { masters.recover(2) });
-    assert!(matches!(loss, Ok(Loss::NotOurs { .. })), "{loss:?}");
+    assert_matches!(loss, Ok(Loss::NotOurs { .. }));
 }

@@ -6,6 +6,7 @@ use jiff::civil::{Date, Weekday, date};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{Timestamp, ToSpan};
 use quorumlock::{BadInput, Period, Redlock, Schedule};
+use std::assert_matches;
 use std::time::SystemTime;
 
 const HOUR: u64 = 3_600;
@@ -165,14 +166,14 @@ fn unclear_schedules_are_refused() {
             BadInput::UnknownTimeZone { name: name.into() }
         );
     }
-    assert!(matches!(
+    assert_matches!(
         bad_input(Schedule::every(secs(HOUR)).time_zone("UTC").current()),
         BadInput::Incompatible { .. }
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         bad_input(Schedule::monthly().offset(secs(28 * 24 * HOUR)).current()),
         BadInput::OffsetBeyondPeriod { .. }
-    ));
+    );
     assert_eq!(
         bad_input(Schedule::weekly().at(SystemTime::UNIX_EPOCH + secs(1 << 40))),
         BadInput::TimeOutOfRange

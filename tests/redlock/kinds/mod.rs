@@ -14,6 +14,7 @@ use crate::fixture::default_timeouts;
 use crate::support::{calls, completes, connect_all, secs};
 use quorumlock::{BadInput, Error, Guard, Job, Lock, Period, Redlock, RunError, any, blocking};
 use quorumlock_masters::Fleet;
+use std::assert_matches;
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -153,10 +154,10 @@ fn every_kind_works_without_a_runtime() {
         redlock.lock("job").forget_period().unwrap(),
         Some(day(1).start())
     );
-    assert!(matches!(
+    assert_matches!(
         redlock.lock("job").acquire_if_due(day(1)).unwrap(),
         Job::Due { .. }
-    ));
+    );
 }
 
 #[tokio::test]
@@ -187,25 +188,25 @@ async fn bad_input_is_refused_before_anything_is_sent() {
         set().permits(2),
         nested().permits(2),
     ] {
-        assert!(matches!(
+        assert_matches!(
             bad_input(lock.acquire().await),
             BadInput::Incompatible { .. }
-        ));
+        );
     }
     for lock in [one().shared(), one().permits(2), set(), nested()] {
-        assert!(matches!(
+        assert_matches!(
             bad_input(runs(lock, day(1)).await),
             BadInput::Incompatible { .. }
-        ));
+        );
     }
     assert_eq!(
         bad_input(Period::current(secs(0), secs(0))),
         BadInput::PeriodTooShort
     );
-    assert!(matches!(
+    assert_matches!(
         bad_input(Period::current(DAY, DAY)),
         BadInput::OffsetBeyondPeriod { .. }
-    ));
+    );
     assert_eq!(sent(), before);
 }
 

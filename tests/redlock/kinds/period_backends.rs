@@ -4,6 +4,7 @@ use super::{DAY, bad_input, day, runs};
 use crate::support::{ms, secs};
 use quorumlock::any::Locks;
 use quorumlock::{BadInput, Job, Period, PeriodState};
+use std::assert_matches;
 use std::error::Error;
 use std::io;
 
@@ -132,7 +133,7 @@ async fn a_recorded_period_is_done_even_if_the_lock_is_held(one: Locks, other: L
     for wait in [ms(0), ms(300)] {
         let check = |period| other.lock("job").wait(wait).acquire_if_due(period);
         let done = check(day(1)).await.unwrap();
-        assert!(matches!(done, Job::Done { released: None, .. }));
+        assert_matches!(done, Job::Done { released: None, .. });
         assert!(check(day(2)).await.unwrap_err().is_held());
     }
 }
@@ -180,7 +181,7 @@ async fn a_read_lock_has_no_period(one: Locks, _other: Locks) {
         bad_input(guard.begin_period(day(1)).await),
         bad_input(guard.complete_period(day(1)).await),
     ] {
-        assert!(matches!(input, BadInput::Incompatible { .. }), "{input}");
+        assert_matches!(input, BadInput::Incompatible { .. }, "{input}");
     }
 }
 

@@ -6,6 +6,7 @@ use crate::support::{completes, connect_all, ms, patient, secs, user_without};
 use futures_util::future::join_all;
 use quorumlock::{FaultKind, Redlock, Restarts, Status, Verdict};
 use quorumlock_masters::Fleet;
+use std::assert_matches;
 
 async fn until(redlock: &Redlock, name: &str, holds: impl Fn(&Status) -> bool) {
     completes(async {
@@ -134,8 +135,9 @@ async fn a_leader_is_unknown_after_a_majority_has_restarted() {
             let status = redlock.status_all(["k"]).await.unwrap().remove(0);
             assert_eq!(status.verdict(), Verdict::Unknown, "{status:?}");
             let doubt = status.masters()[0].doubt().unwrap().kind();
-            assert!(
-                matches!(doubt, FaultKind::Quarantined | FaultKind::NotAdmitted),
+            assert_matches!(
+                doubt,
+                FaultKind::Quarantined | FaultKind::NotAdmitted,
                 "{status:?}"
             );
             let error = redlock.election("k").leader().await.unwrap_err();

@@ -5,6 +5,7 @@ use crate::fixture::{SOON, steal};
 use crate::support::connect_all;
 use quorumlock::{ErrorKind, Guard, Loss, Owner, Released, RunError};
 use quorumlock_masters::Fleet;
+use std::assert_matches;
 use std::time::Duration;
 
 const TTL: Duration = ms(900);
@@ -34,7 +35,7 @@ async fn loss_reaches_all_guards_and_blocks_the_owner_until_they_are_dropped() {
     let view = one.held();
     steal(&fleet, "a");
     for guard in [&outer, &one, &two] {
-        assert!(matches!(lost(guard).await, Loss::NotOurs { .. }));
+        assert_matches!(lost(guard).await, Loss::NotOurs { .. });
         assert!(!guard.is_held() && guard.remaining().is_zero());
     }
     assert!(!view.is_held() && view.loss() == outer.loss());

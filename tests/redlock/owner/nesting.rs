@@ -6,6 +6,7 @@ use crate::fixture::{SOON, assert_no_keys, names};
 use crate::support::connect_all;
 use quorumlock::{BadInput, Error, ErrorKind, Guard, Owner, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, eventually};
+use std::assert_matches;
 use std::error::Error as _;
 
 /// Distinctive enough to search for in the relays' logs.
@@ -143,10 +144,7 @@ async fn a_nested_request_for_what_the_lock_has_not_is_bad_input() {
     let fenced = owner.lock("a").fenced().try_acquire().await;
     assert_eq!(bad_input(fenced), BadInput::NestedFence);
     let never = owner.lock("a").min_validity(ms(9_000)).try_acquire().await;
-    assert!(matches!(
-        bad_input(never),
-        BadInput::ValidityOutOfReach { .. }
-    ));
+    assert_matches!(bad_input(never), BadInput::ValidityOutOfReach { .. });
     let left = outer.remaining();
     tokio::time::sleep(ms(5)).await;
     let least = owner.lock("a").min_validity(left).try_acquire().await;

@@ -4,6 +4,7 @@ use super::evicted::{ALLKEYS, VOLATILE, turn_over, with_policy};
 use super::{SHORT_MAX_TTL, client, command, settings};
 use crate::fixture::GENEROUS;
 use quorumlock::{Error, Job, Period, Redlock, Restarts};
+use std::assert_matches;
 use std::time::{Duration, SystemTime};
 
 const RECORD: &str = "quorumlock:done:job";
@@ -95,13 +96,13 @@ async fn an_eviction_counts_without_restart_detection_and_only_warns_other_jobs(
     assert_refused(&redlock, day(5)).await;
 
     let job = redlock.lock("job").wait(GENEROUS).acquire_if_due(day(5));
-    assert!(matches!(
+    assert_matches!(
         job.await.unwrap(),
         Job::Due {
             may_repeat: true,
             ..
         }
-    ));
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,7 @@ use crate::support::{await_admission, block_on};
 use futures_util::future::join_all;
 use quorumlock::{Lock, Membership, Period, PeriodState, Redlock, Verdict};
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
+use std::assert_matches;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_fails_on_a_server_that_is_flushed_between_tests() {
@@ -24,10 +25,7 @@ async fn no_request_fails_on_a_server_that_is_flushed_between_tests() {
         flush(&fleet);
     }
 
-    assert!(matches!(
-        redlock.status("a").await.unwrap().verdict(),
-        Verdict::Free
-    ));
+    assert_matches!(redlock.status("a").await.unwrap().verdict(), Verdict::Free);
     flush(&fleet);
     assert!(redlock.election("a").leader().await.unwrap().is_none());
 }

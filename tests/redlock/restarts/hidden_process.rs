@@ -9,6 +9,7 @@ use crate::fixture::{GENEROUS, builder_for, connect_with, within};
 use crate::support::eventually;
 use quorumlock::{FaultKind, Membership, QuarantineCause, Redlock, Restarts, Verdict};
 use quorumlock_masters::{Fleet, Server};
+use std::assert_matches;
 
 /// The built-in role of some managed services.
 const NOT_DANGEROUS: &str = "~* +@all -@dangerous";
@@ -178,10 +179,7 @@ async fn a_master_without_a_marker_grants_nothing_until_that_is_permitted() {
     let unwatched = connect_with(builder_for(url).restarts(Restarts::Off)).await;
     let guard = unwatched.lock("app:a").try_acquire().await.unwrap();
     let status = redlock.status("app:a").await.unwrap();
-    assert!(
-        matches!(status.verdict(), Verdict::Held { .. }),
-        "{status:?}"
-    );
+    assert_matches!(status.verdict(), Verdict::Held { .. }, "{status:?}");
     let adopted = redlock.adopt(guard.into_parts()).await.unwrap();
     adopted.release().await.unwrap();
 

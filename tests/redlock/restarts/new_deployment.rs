@@ -4,6 +4,7 @@ use super::{SHORT_MAX_TTL, faults, is_quarantined, marker, secs, settings, until
 use crate::fixture::{GENEROUS, connect_all_with, connect_with};
 use quorumlock::{Answer, ErrorKind, FaultKind, MasterAnswer, Membership, Released, Restarts};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
+use std::assert_matches;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_new_deployment_is_used_at_once() {
@@ -84,7 +85,7 @@ async fn r25_strict_waits_for_t_or_for_an_admission_by_hand() {
     let waiting = tokio::spawn(redlock.lock("a").wait(GENEROUS).acquire());
     let operator = connect_with(settings(fleet.urls(), secs(60)).restarts(Restarts::Off)).await;
     for answer in operator.admit_masters(&[]).await.unwrap() {
-        assert!(matches!(answer.answer(), Answer::Granted), "{answer:?}");
+        assert_matches!(answer.answer(), Answer::Granted, "{answer:?}");
     }
     // An existing handle rereads the marker on reconnect; a new one sees it at once.
     waiting.abort();

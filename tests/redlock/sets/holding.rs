@@ -6,6 +6,7 @@ use crate::fixture::{
 };
 use quorumlock::{Answer, ErrorKind, Lock, Loss, Redlock, Released, RunError};
 use quorumlock_masters::{Network, Rule, eventually, pause};
+use std::assert_matches;
 use std::time::Duration;
 
 const SET: [&str; 3] = ["c", "a", "b"];
@@ -95,14 +96,12 @@ async fn case_03(fenced: bool) {
     }
     let error = guard.extend(ms(20_000)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
-    assert!(
-        matches!(
-            error.loss(),
-            Some(Loss::NotOurs {
-                missing: 2,
-                foreign: 0
-            })
-        ),
+    assert_matches!(
+        error.loss(),
+        Some(Loss::NotOurs {
+            missing: 2,
+            foreign: 0
+        }),
         "{error}"
     );
     for master in 0..2 {

@@ -19,7 +19,7 @@ use std::time::Duration;
 pub(crate) const MAX_MASTERS: usize = 8;
 
 /// A duration longer than any history, for permanent faults and lost messages.
-pub(crate) const FOREVER: Duration = Duration::from_secs(120);
+pub(crate) const FOREVER: Duration = Duration::from_mins(2);
 
 /// The input of a run, which determines its history.
 #[derive(Clone, Debug, PartialEq)]

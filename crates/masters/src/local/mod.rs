@@ -207,13 +207,14 @@ fn dir_or_default(dir: Option<&Path>) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn without_a_program_the_error_says_how_to_get_one() {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("masters");
         let error = start_program(None, 3, false, Some(&dir)).unwrap_err();
-        assert!(matches!(error, LocalError::NoProgram));
+        assert_matches!(error, LocalError::NoProgram);
         assert!(error.to_string().contains("install"), "{error}");
         assert!(!dir.exists());
     }
@@ -236,7 +237,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("masters");
         let error = start_program(Some("/bin/false".into()), 3, false, Some(&dir)).unwrap_err();
-        assert!(matches!(error, LocalError::NotReady { .. }), "{error}");
+        assert_matches!(error, LocalError::NotReady { .. }, "{error}");
         assert!(!dir.exists());
     }
 }

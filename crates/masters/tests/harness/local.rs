@@ -1,5 +1,6 @@
 //! Starting, finding and stopping local masters, and the state directories that must be rejected.
 
+use std::assert_matches;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
@@ -213,26 +214,14 @@ fn folders_that_are_not_ours_are_refused_untouched() {
     fs::write(open.join("masters.json"), "{}").unwrap();
     fs::set_permissions(&open, Permissions::from_mode(0o777)).unwrap();
     let mode = fs::metadata(&full).unwrap().mode();
-    assert!(matches!(
-        start(1, Some(&link)),
-        Err(LocalError::NoFolder(_))
-    ));
-    assert!(matches!(status(Some(&link)), Err(LocalError::NoFolder(_))));
-    assert!(matches!(stop(Some(&link)), Err(LocalError::NoFolder(_))));
-    assert!(matches!(start(1, Some(&full)), Err(LocalError::InUse(_))));
-    assert!(matches!(stop(Some(&full)), Err(LocalError::InUse(_))));
-    assert!(matches!(
-        start(1, Some(&open)),
-        Err(LocalError::NotPrivate(_))
-    ));
-    assert!(matches!(
-        start(0, Some(&real)),
-        Err(LocalError::BadCount { .. })
-    ));
-    assert!(matches!(
-        start(100, Some(&real)),
-        Err(LocalError::BadCount { .. })
-    ));
+    assert_matches!(start(1, Some(&link)), Err(LocalError::NoFolder(_)));
+    assert_matches!(status(Some(&link)), Err(LocalError::NoFolder(_)));
+    assert_matches!(stop(Some(&link)), Err(LocalError::NoFolder(_)));
+    assert_matches!(start(1, Some(&full)), Err(LocalError::InUse(_)));
+    assert_matches!(stop(Some(&full)), Err(LocalError::InUse(_)));
+    assert_matches!(start(1, Some(&open)), Err(LocalError::NotPrivate(_)));
+    assert_matches!(start(0, Some(&real)), Err(LocalError::BadCount { .. }));
+    assert_matches!(start(100, Some(&real)), Err(LocalError::BadCount { .. }));
     assert_eq!(fs::metadata(&full).unwrap().mode(), mode);
     assert!(full.join("thesis.tex").exists() && real.exists());
 }
@@ -248,14 +237,8 @@ fn a_folder_of_another_user_is_refused() {
     } else {
         Path::new("/")
     };
-    assert!(matches!(
-        start(1, Some(foreign)),
-        Err(LocalError::ForeignFolder(_))
-    ));
-    assert!(matches!(
-        stop(Some(foreign)),
-        Err(LocalError::ForeignFolder(_))
-    ));
+    assert_matches!(start(1, Some(foreign)), Err(LocalError::ForeignFolder(_)));
+    assert_matches!(stop(Some(foreign)), Err(LocalError::ForeignFolder(_)));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Starting, querying, pausing, killing and restarting PostgreSQL servers, and PgBouncer.
 
+use std::assert_matches;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
@@ -99,16 +100,10 @@ fn a_server_that_cannot_start_says_why() {
         .setting("no_such", "1")
         .start()
         .unwrap_err();
-    assert!(
-        matches!(&error, StartError::NotReady(log) if log.contains("no_such")),
-        "{error}"
-    );
+    assert_matches!(&error, StartError::NotReady(log) if log.contains("no_such"), "{error}");
     let taken = Postgres::shared().port();
     let error = Postgres::builder().port(taken).start().unwrap_err();
-    assert!(
-        matches!(error, StartError::PortTaken(port) if port == taken),
-        "{error}"
-    );
+    assert_matches!(error, StartError::PortTaken(port) if port == taken, "{error}");
 }
 
 #[test]

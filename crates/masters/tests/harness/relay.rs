@@ -1,5 +1,6 @@
 //! The fault-injecting relay: forwarding, delays, drops and its log.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use quorumlock_masters::{
@@ -82,10 +83,7 @@ fn held_requests_arrive_later_even_from_a_client_that_left() {
     let relay = Relay::to(server.address());
     let mut wire = wire(&relay, MS_100);
     relay.requests(Rule::Hold);
-    assert!(matches!(
-        wire.call(&["SET", "k", "v"]),
-        Err(CommandError::Io(_))
-    ));
+    assert_matches!(wire.call(&["SET", "k", "v"]), Err(CommandError::Io(_)));
     drop(wire);
     assert!(eventually(SOON, || relay.connections().open == 0));
     assert!(!server.exists("k"));
@@ -144,10 +142,10 @@ fn an_answer_is_cut_in_the_middle_or_lost_whole() {
     let relay = Relay::to(server.address());
     for (bytes, key) in [(3, "half"), (0, "none")] {
         relay.cut_mid_answer(bytes);
-        assert!(matches!(
+        assert_matches!(
             wire(&relay, SOON).call(&["SET", key, "v"]),
             Err(CommandError::Io(_))
-        ));
+        );
         assert!(server.exists(key));
         wire(&relay, SOON).call(&["PING"]).unwrap();
     }

@@ -1,5 +1,6 @@
 //! The scripted master: default behaviour and injected faults.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use quorumlock_masters::{
@@ -106,9 +107,7 @@ fn hello_speaks_resp3_and_info_can_be_changed() {
     master.set_info("role", "slave");
     master.set_info("master_host", "10.0.0.9");
     let mut wire = wire(&master, SOON);
-    assert!(
-        matches!(wire.call(&["HELLO", "3", "AUTH", "u", "p"]).unwrap(), Reply::Map(pairs) if pairs.contains(&(Reply::bulk("proto"), Reply::Int(3))))
-    );
+    assert_matches!(wire.call(&["HELLO", "3", "AUTH", "u", "p"]).unwrap(), Reply::Map(pairs) if pairs.contains(&(Reply::bulk("proto"), Reply::Int(3))));
     wire.send(b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n").unwrap();
     assert_eq!(wire.receive().unwrap(), Reply::Nil);
     let info = wire.call(&["INFO"]).unwrap().text();
@@ -133,9 +132,7 @@ fn native_deletes_when_offered() {
     let mut wire = wire(&master, SOON);
     master.offer_delifeq(true);
     master.offer_delex(true);
-    assert!(
-        matches!(wire.call(&["COMMAND", "INFO", "delifeq"]).unwrap(), Reply::Array(items) if items[0] != Reply::Nil)
-    );
+    assert_matches!(wire.call(&["COMMAND", "INFO", "delifeq"]).unwrap(), Reply::Array(items) if items[0] != Reply::Nil);
     for (command, answer) in [
         (["DELIFEQ", "k", "x"].as_slice(), 0),
         (&["DELIFEQ", "k", "v"], 1),
@@ -273,10 +270,7 @@ fn connections_can_be_closed_silent_or_garbage() {
     ] {
         master.on_connect(Some(fault.clone()));
         let error = wire(&master, MS_100).call(&["PING"]).unwrap_err();
-        assert!(
-            matches!(&error, CommandError::Io(error) if error.to_string().contains(expected)),
-            "{fault:?}: {error}"
-        );
+        assert_matches!(&error, CommandError::Io(error) if error.to_string().contains(expected), "{fault:?}: {error}");
     }
     master.lift_all();
     let mut good = wire(&master, SOON);

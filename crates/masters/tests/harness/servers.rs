@@ -1,5 +1,6 @@
 //! Starting, inspecting, pausing, killing and restarting real servers.
 
+use std::assert_matches;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -32,9 +33,7 @@ fn a_server_answers_and_leaves_nothing() {
     assert_eq!(server.pttl("other"), None);
     assert_eq!(server.keys(), [key]);
     assert!(server.log().contains("Ready to accept"));
-    assert!(
-        matches!(server.command(&["NOSUCH"]), Err(CommandError::Server(text)) if text.starts_with("ERR unknown"))
-    );
+    assert_matches!(server.command(&["NOSUCH"]), Err(CommandError::Server(text)) if text.starts_with("ERR unknown"));
     let (pid, folder) = (server.pid(), server.folder().to_owned());
     assert!(alive(pid) && folder.is_dir());
     drop(server);
@@ -48,7 +47,7 @@ fn a_paused_server_is_silent_and_comes_back() {
     assert!(server.is_running());
     let mut wire =
         quorumlock_masters::Wire::connect(server.address(), Duration::from_millis(100)).unwrap();
-    assert!(matches!(wire.call(&["PING"]), Err(CommandError::Io(_))));
+    assert_matches!(wire.call(&["PING"]), Err(CommandError::Io(_)));
     server.resume();
     assert_eq!(server.command(&["PING"]).unwrap().text(), "PONG");
     server.pause();
@@ -100,9 +99,7 @@ fn settings_reach_the_server() {
     );
     assert!(server.socket().unwrap().exists());
     let mut wire = quorumlock_masters::Wire::connect(server.address(), SOON).unwrap();
-    assert!(
-        matches!(wire.call(&["GET", "k"]), Err(CommandError::Server(text)) if text.starts_with("NOAUTH"))
-    );
+    assert_matches!(wire.call(&["GET", "k"]), Err(CommandError::Server(text)) if text.starts_with("NOAUTH"));
 }
 
 #[test]
@@ -111,21 +108,15 @@ fn a_server_that_cannot_start_says_why() {
         .args(["--no-such-setting", "1"])
         .start()
         .unwrap_err();
-    assert!(
-        matches!(&error, StartError::NotReady(log) if log.contains("no-such-setting")),
-        "{error}"
-    );
+    assert_matches!(&error, StartError::NotReady(log) if log.contains("no-such-setting"), "{error}");
     let taken = Server::start();
     let error = Server::builder().port(taken.port()).start().unwrap_err();
-    assert!(
-        matches!(error, StartError::PortTaken(port) if port == taken.port()),
-        "{error}"
-    );
+    assert_matches!(error, StartError::PortTaken(port) if port == taken.port(), "{error}");
     let error = Server::builder()
         .flavour(Flavour::Path("/no/such/server".into()))
         .start()
         .unwrap_err();
-    assert!(matches!(error, StartError::NoProgram(_)), "{error}");
+    assert_matches!(error, StartError::NoProgram(_), "{error}");
 }
 
 fn assert_starts(flavour: Flavour, version: &str) {

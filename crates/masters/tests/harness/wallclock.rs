@@ -1,5 +1,6 @@
 //! Stepping a running server's wall clock: TIME and key expiry follow the step, but timers do not.
 
+use std::assert_matches;
 use std::fmt::Debug;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -159,14 +160,14 @@ fn a_forward_step_does_not_count_as_script_time() {
     let server = builder.start().unwrap();
     let connect = |within| Wire::connect(server.address(), within).unwrap();
     let endless = ["EVAL", "while true do end", "0"];
-    assert!(matches!(
+    assert_matches!(
         connect(Duration::from_millis(100)).call(&endless),
         Err(CommandError::Io(_))
-    ));
+    );
     server.shift_clock(Shift::Ahead(HOUR));
     // Had the step counted, the script would be past the threshold, and the PING would get BUSY.
     let answer = connect(Duration::from_millis(500)).call(&["PING"]);
-    assert!(matches!(answer, Err(CommandError::Io(_))), "{answer:?}");
+    assert_matches!(answer, Err(CommandError::Io(_)));
     server.kill();
 }
 
@@ -209,5 +210,5 @@ fn a_server_that_does_not_load_the_library_does_not_start() {
     fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
     let builder = Server::builder().flavour(Flavour::Path(path));
     let error = builder.shifted_clock().start().unwrap_err();
-    assert!(matches!(error, StartError::NoClock(_)), "{error}");
+    assert_matches!(error, StartError::NoClock(_), "{error}");
 }

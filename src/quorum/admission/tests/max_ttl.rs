@@ -2,7 +2,7 @@
 
 use super::*;
 
-const NEXT: Duration = Duration::from_secs(120);
+const NEXT: Duration = Duration::from_mins(2);
 
 fn editor(next: Option<Duration>) -> MarkerEditor {
     MarkerEditor::new(config(3, RestartPolicy::Usual), next)

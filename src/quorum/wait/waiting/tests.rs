@@ -7,6 +7,7 @@ mod contention;
 mod silence;
 
 use super::*;
+use std::assert_matches;
 
 const MASTERS: usize = 5;
 
@@ -103,7 +104,7 @@ fn forever_never_gives_up() {
     let mut waiting = for_ever();
     for _ in 0..100_000 {
         let next = waiting.handle_refusal(at(1), u64::MAX);
-        assert!(matches!(next, Next::PauseUntil(_)));
+        assert_matches!(next, Next::PauseUntil(_));
     }
 }
 

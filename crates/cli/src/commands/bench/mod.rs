@@ -24,7 +24,7 @@ use crate::sys::clock::Instant;
 use crate::sys::exit::Exit;
 
 /// Enough for any percentile, and bounds the load of a forgotten run.
-const MAX_DURATION: Duration = Duration::from_secs(600);
+const MAX_DURATION: Duration = Duration::from_mins(10);
 /// A shorter run leaves no time for each phase.
 const MIN_DURATION: Duration = Duration::from_millis(100);
 

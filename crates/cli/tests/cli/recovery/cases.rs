@@ -1,5 +1,6 @@
 //! The limits of the recovery, and what the commands say about it.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use quorumlock_masters::{Fleet, Group, Server, Shift, eventually};
@@ -24,7 +25,7 @@ fn emptied_masters_repeat_no_token_and_no_job_while_no_client_runs() {
 
     restart_empty(&fleet);
     shell.run("run b --no-wait -- true").expect(0);
-    assert!(matches!(shell.token("a"), (JUMPED.., false)));
+    assert_matches!(shell.token("a"), (JUMPED.., false));
     assert_eq!(shell.job("job"), Refused);
     shell.run("forget job").expect(0);
     assert_eq!(shell.job("job"), Ran);
@@ -50,7 +51,7 @@ fn the_variable_keeps_flagged_tokens_until_another_client_jumps() {
             .err
             .contains("have jumped")
     );
-    assert!(matches!(small.token("b"), (JUMPED.., false)));
+    assert_matches!(small.token("b"), (JUMPED.., false));
     assert!(small.run("doctor").out.contains("quorumlock forget JOB"));
 
     let said = shell.with("FENCE_JUMP", "never").run("run a -- true");
@@ -65,7 +66,7 @@ fn a_counter_ahead_of_the_clock_stays_flagged_until_the_loss_is_accepted() {
         .expect(0);
     restart_gracefully(&fleet);
     assert_eq!(shell.token("high"), (4_000_000_000_000_001, true));
-    assert!(matches!(shell.token("a"), (JUMPED.., false)));
+    assert_matches!(shell.token("a"), (JUMPED.., false));
     assert!(
         shell
             .run("masters repair")
@@ -75,7 +76,7 @@ fn a_counter_ahead_of_the_clock_stays_flagged_until_the_loss_is_accepted() {
     );
     shell.run("masters repair --accept-loss").expect(0);
     assert_eq!(shell.token("high"), (4_000_000_000_000_002, false));
-    assert!(matches!(shell.token("b"), (JUMPED.., false)));
+    assert_matches!(shell.token("b"), (JUMPED.., false));
     shell.run("masters admit").expect(0);
     assert_eq!(shell.job("job"), Refused);
 }
@@ -122,10 +123,10 @@ fn a_master_that_lost_nothing_gets_the_floor_too() {
     let (fleet, shell) = used(3);
     restart_empty(&fleet[..2]);
     shell.run("masters repair").expect(0);
-    assert!(matches!(
+    assert_matches!(
         Shell::new(vec![fleet[2].url()]).token("b"),
         (JUMPED.., false)
-    ));
+    );
 }
 
 #[test]
@@ -244,7 +245,7 @@ fn admitting_a_group_after_a_failover_keeps_tokens_rising() {
     group.promote(1);
     for name in ["a", "b"] {
         second.run("masters admit").expect(0);
-        assert!(matches!(second.token(name), (JUMPED.., false)));
+        assert_matches!(second.token(name), (JUMPED.., false));
         assert_eq!(second.job(name), Ran);
     }
 }

@@ -1,5 +1,6 @@
 //! What an operator runs after all masters have restarted empty.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
@@ -40,7 +41,7 @@ fn repair_and_forget_do_not_treat_emptied_masters_as_new() {
     restart_empty(&fleet);
     careless.run("masters repair").expect(0);
     careless.run("forget other").expect(0);
-    assert!(matches!(strict.token("a"), (JUMPED.., false)));
+    assert_matches!(strict.token("a"), (JUMPED.., false));
     assert_eq!([strict.job("job"), strict.job("other")], [Refused, Ran]);
 }
 

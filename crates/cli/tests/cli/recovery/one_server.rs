@@ -2,6 +2,7 @@
 //! costs, with and without persistence.
 
 use quorumlock_masters::{Fleet, Server};
+use std::assert_matches;
 
 use super::Outcome::{Ran, Refused, Skipped};
 use super::{JUMPED, Shell};
@@ -53,7 +54,7 @@ fn a_restart_costs_jobs_and_tokens_what_the_page_says() {
         if !persistent {
             shell.run("masters repair").expect(0);
         }
-        assert!(matches!(shell.token("a"), (JUMPED.., false)));
+        assert_matches!(shell.token("a"), (JUMPED.., false));
         assert_eq!(periodic().expect(0).out, again);
         assert_eq!(shell.job("done"), at_most_once);
         assert_eq!(shell.job("due"), Refused);
@@ -73,6 +74,6 @@ fn one_master_grows_to_three() {
         shell.run("masters repair").expect(0);
     }
     first.kill();
-    assert!(matches!(shell.token("a"), (after, false) if after > before));
+    assert_matches!(shell.token("a"), (after, false) if after > before);
     assert_eq!(shell.job("done"), Skipped);
 }

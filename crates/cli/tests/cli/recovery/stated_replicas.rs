@@ -1,6 +1,7 @@
 //! `?replicas=` is added to the URL of a primary, which may have lost its data before.
 
 use quorumlock_masters::{Group, eventually};
+use std::assert_matches;
 
 use super::{JUMPED, Shell, restart_empty};
 use crate::support::{WAIT_LIMIT, words};
@@ -32,7 +33,7 @@ fn assert_jump_after_admit(group: &Group) {
     let shell = Shell::new(vec![group.url(0)]);
     shell.run("masters admit").expect(0);
     let token = shell.token("a");
-    assert!(matches!(token, (JUMPED.., false)), "{token:?}");
+    assert_matches!(token, (JUMPED.., false));
 }
 
 #[test]

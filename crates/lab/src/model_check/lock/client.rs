@@ -13,6 +13,7 @@ use quorumlock::quorum::{
     Extension, Hold, HoldAction, Lease, MAX_TTL, Moment, QuorumConfig, ReleaseOutcome,
     ReleaseRound, Standing, Vote, quorum_of,
 };
+use std::assert_matches;
 use std::time::Duration;
 
 /// The state of one client.
@@ -239,8 +240,9 @@ impl Client {
         if let Stage::Holding(holding) = &mut self.stage {
             self.now = self.now.max(holding.hold.lose_at());
             let action = holding.hold.poll(self.now);
-            assert!(
-                matches!(action, HoldAction::Lose(_)),
+            assert_matches!(
+                action,
+                HoldAction::Lose(_),
                 "expected a loss notification: {action:?}"
             );
         }

@@ -43,7 +43,7 @@ pub(super) fn find<'k, T>(keys: &'k [Key<T>], name: &str) -> Result<&'k Key<T>, 
     found.ok_or_else(|| unknown("key", name, names(keys)))
 }
 
-const TTL: Span = Span(Duration::from_millis(10), Duration::from_secs(300));
+const TTL: Span = Span(Duration::from_millis(10), Duration::from_mins(5));
 const LATENCY: Span = Span(Duration::from_micros(1), Duration::from_secs(60));
 const DRIFT: Percent = Percent(-50.0, 50.0);
 

@@ -129,7 +129,7 @@ fn rate(
 }
 
 /// Older stalls are ignored.
-const STALL_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
+const STALL_WINDOW: Duration = Duration::from_hours(24);
 
 pub(super) fn stalls(deployment: &Deployment) -> Vec<Finding> {
     let what = "whether the server has stalled";
