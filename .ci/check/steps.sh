@@ -112,7 +112,7 @@ on_newer_servers() {
 # Scripts that the conformance suite does not cover. `all_on_newer_servers` runs every test there.
 step_newer_servers() { on_newer_servers 'binary(redlock) & test(/guarded::|all_or_none::/)'; }
 
-# The protocol core, which must have no dependencies.
+# The protocol core, which must have no dependencies, and the command without its optional parts.
 step_minimal_features() {
   cargo tree --quiet -p quorumlock --no-default-features --edges normal --prefix none >"$state/tree"
   if grep -v '^quorumlock ' "$state/tree"; then
@@ -120,6 +120,7 @@ step_minimal_features() {
     return 1
   fi
   cargo clippy -p quorumlock --no-default-features -- -D warnings
+  cargo clippy -p quorumlock-cli --no-default-features -- -D warnings
 }
 
 # Any warning is an error, but for these: tests and an example are left out on purpose, there is no
@@ -305,7 +306,7 @@ step_each_feature() {
   sed -n '/^\[features\]/,/^$/s/^\([a-z]*\) = .*/\1/p' Cargo.toml | while read -r feature; do
     cargo check --quiet -p quorumlock --lib --no-default-features --features "$feature"
   done
-  cargo_test -p quorumlock-cli --no-default-features --test cli a_tls_url_reports_the_missing_feature
+  cargo_test -p quorumlock-cli --no-default-features --test cli reports_the_missing_feature
 }
 
 # Two minutes for each target.

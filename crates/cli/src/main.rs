@@ -17,7 +17,9 @@ use client::session;
 use client::settings::{self, Settings};
 use client::waiting::Waiting;
 use commands::run::{self, warden};
-use commands::{bench, doctor, study};
+#[cfg(feature = "study")]
+use commands::study;
+use commands::{bench, doctor};
 use output::failure::Failure;
 use output::render;
 use sys::exit::Exit;
@@ -26,6 +28,7 @@ use sys::signals;
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // The binary starts itself as a helper process, such as the warden, with a hidden first argument.
+    #[cfg(feature = "study")]
     if let Some(status) = study::hidden_mode(&arguments) {
         return status;
     }
@@ -64,14 +67,17 @@ fn dispatch(cli: Cli) -> Exit {
     })
 }
 
-fn answer(cli: Cli) -> Result<Exit, Failure> {
-    let globals = cli.globals.clone();
-    let settings = Settings::from_flags_and_variables(cli.globals);
+fn event_loop() -> Result<tokio::runtime::Runtime, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let runtime =
-        runtime.map_err(|error| Failure::system("cannot start the event loop", &error))?;
+    runtime.map_err(|error| Failure::system("cannot start the event loop", &error))
+}
+
+fn answer(cli: Cli) -> Result<Exit, Failure> {
+    let globals = cli.globals;
+    let settings = Settings::from_flags_and_variables(globals.clone());
+    let runtime = event_loop()?;
     let answer = match cli.subcommand {
         Action::Run(args) => Ok(runtime.block_on(run::run(&settings, args))),
         Action::Acquire(args) => {
@@ -129,7 +135,12 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
         Action::Masters { action } => {
             render::answer(&commands::masters::masters(&action)?, settings.json())
         }
+        #[cfg(feature = "study")]
         Action::Study { what } => render::answer(&study::study(&what, &globals)?, settings.json()),
+        #[cfg(not(feature = "study"))]
+        Action::Study { .. } => Err(Failure::bad_input(
+            "this quorumlock was built without its feature 'study'",
+        )),
         Action::Completions { shell } => {
             render::answer(&commands::completions::completions(shell), settings.json())
         }

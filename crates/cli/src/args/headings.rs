@@ -94,6 +94,7 @@ fn group(command: Command, groups: Groups) -> Command {
 mod tests {
     use super::*;
 
+    #[cfg(feature = "study")]
     #[test]
     fn every_subcommand_has_a_heading() {
         let command = crate::args::definition();

@@ -476,6 +476,7 @@ pub(crate) const BOUND_FENCES_EXAMPLES: &str = "\
 Example:
   quorumlock masters bound-fences --no-old-clients";
 
+#[cfg(feature = "study")]
 pub(crate) const STUDY: &str = "\
 Simulate, model-check and stress-test Redlock's guarantees.
 
@@ -483,6 +484,7 @@ Each claim of a run is upheld, broken, or unknown if the run cannot tell. The ex
 status is 0 if every verdict is the expected one (which may be broken), and 1
 otherwise. Only `client`, `real` and `soak` need real servers.";
 
+#[cfg(feature = "study")]
 pub(crate) const STUDY_EXAMPLES: &str = "\
 Examples:
   quorumlock study serve

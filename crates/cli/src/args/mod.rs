@@ -9,6 +9,7 @@ mod headings;
 mod help;
 mod kinds;
 mod parse;
+#[cfg(feature = "study")]
 pub(crate) mod study;
 
 use std::ffi::{OsStr, OsString};
@@ -21,7 +22,6 @@ use quorumlock::__private::settings::parse_restarts;
 use quorumlock::Restarts;
 
 pub(crate) use self::kinds::{Periodic, Sharing};
-use self::study::Study;
 use crate::output::durations;
 
 // Headings of options in the help.
@@ -149,11 +149,19 @@ pub(crate) enum Action {
         action: Masters,
     },
     /// Simulate, model-check and stress-test Redlock's guarantees
+    #[cfg(feature = "study")]
     #[command(long_about = help::STUDY, after_help = help::STUDY_EXAMPLES)]
     #[command(subcommand_required = true, disable_help_subcommand = true)]
     Study {
         #[command(subcommand)]
-        what: Study,
+        what: study::Study,
+    },
+    /// Accepts any arguments, so that the error is the missing feature
+    #[cfg(not(feature = "study"))]
+    #[command(hide = true, disable_help_flag = true)]
+    Study {
+        #[arg(allow_hyphen_values = true)]
+        ignored: Vec<OsString>,
     },
     /// Print the completions for a shell
     #[command(after_help = help::COMPLETIONS_EXAMPLES)]
@@ -456,7 +464,8 @@ mod tests {
                 check(sub, &path);
             }
         }
-        for subcommand in Cli::command().get_subcommands_mut() {
+        let mut command = Cli::command();
+        for subcommand in command.get_subcommands_mut().filter(|it| !it.is_hide_set()) {
             let name = subcommand.get_name().to_owned();
             check(subcommand, &name);
         }

@@ -16,4 +16,5 @@ pub(crate) mod release;
 pub(crate) mod run;
 mod slot;
 pub(crate) mod status;
+#[cfg(feature = "study")]
 pub(crate) mod study;

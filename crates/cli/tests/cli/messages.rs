@@ -50,6 +50,16 @@ fn a_tls_url_reports_the_missing_feature() {
     assert!(!said.err.contains("not a URL"), "{said:?}");
 }
 
+#[cfg(not(feature = "study"))]
+#[test]
+fn study_reports_the_missing_feature() {
+    for line in ["study", "study --help", "study run flush --seed 2"] {
+        let said = output(crate::support::bare(), words(line));
+        let is_clear = said.expect(2).err.contains("without its feature 'study'");
+        assert!(is_clear, "{line}: {said:?}");
+    }
+}
+
 #[test]
 fn a_missing_password_is_distinguished_from_a_missing_permission() {
     let server = Server::builder().password("s3cret").start().unwrap();
