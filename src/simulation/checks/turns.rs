@@ -73,8 +73,8 @@ fn absences(
             return Vec::new();
         }
 
-        // It counts as away throughout. But when it was cut off or failed over shows whether that hit
-        // a new lock.
+        // It counts as away throughout. But when it was cut off, failed over or rejected writes shows
+        // whether that hit a new lock.
         let reaches_a_node = |link: Link| {
             NODES
                 .chain([0])
@@ -83,6 +83,7 @@ fn absences(
         let interruptions = history.faults.iter().filter(|fault| match fault.0 {
             Kind::Cut(link, _) => reaches_a_node(link),
             Kind::Failover(..) => true,
+            Kind::Reject(node, _) => node == 0 || NODES.contains(&node),
             _ => false,
         });
         return interruptions
