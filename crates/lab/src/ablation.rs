@@ -312,7 +312,7 @@ const ROWS: &[Ablation] = &[
         "second-reading",
         "R25",
         "markers are not read again after the last connect",
-        BIRTHS,
+        Place::Scenario("old-readings"),
     ),
     rare::<NoCommit>(
         "commit-phase",

@@ -60,6 +60,8 @@ embed! {
         "restart-with-quarantine",
         "restart-of-all",
         "restart-of-all-strict",
+        "old-readings",
+        "old-readings-renewed",
         "two-lost-without-healing",
         "two-lost-with-healing",
         "failover-and-back",

@@ -28,6 +28,8 @@ const FACTS: &[(&str, &str, &[&str])] = &[
     ("fencing-counters", "three different payments", &["account for payment 1", "account for payment 2", "account for payment 3"]),
     ("restart-with-quarantine", "By the time it acquires the lock, a has made the payment", &["b cannot request", "a finds its lock still valid and charges", "b acquires"]),
     ("restart-of-all", "b acquires the lock that a still holds", &["a roll call waits for objections", "Nobody has objected", "It is also held by a"]),
+    ("old-readings", "M3 votes", &["M3 crashes", "b can reach M3", "Nobody has objected", "M2 and M3 grant it", "It is also held by a"]),
+    ("old-readings-renewed", "it reads the other masters again", &["b can reach M3", "b checks whether all three masters may vote: M3 is in quarantine", "a releases", "b acquires"]),
     ("two-lost-with-healing", "has the key again before the second restarts", &["M1 lacked the key and now has it", "M2 crashes"]),
     ("stale-primary", "quarantines M4 for the maximum TTL, then acquires", &["quarantine until 1,226 ms", "1,298 ms    b asks M1, M2 and M4 for the lock: M2 and M4 grant it"]),
     ("stale-primary-stopped", "on M1 and M2, while M4 is still in quarantine", &["quarantine until 1,227 ms", "M1 deletes the key", " 989 ms    b asks M1 and M2 for the lock: all grant it"]),

@@ -380,7 +380,6 @@ impl Master {
         let mut seen = Observation::new(self.facts(now), self.memory.marker);
         seen.is_declared_new = self.memory.is_declared_new;
         seen.never_deleted = !self.was_flushed;
-        seen.has_expiring_keys = self.memory.key.is_some();
         seen.replicated = self.promoted;
         seen.lineage_changed = self.promoted && self.memory.replication_id != self.process;
         seen
