@@ -18,7 +18,7 @@
 //! Invariants:
 //! 1. A late objection counts too: it replaces the marker of a finished roll call.
 //! 2. No objection replaces a quarantine, or a manual admission that ended one.
-//! 3. A client that can protect no lock any more judges the master as a new client would.
+//! 3. Once a loss is known to be a quarantine ago, the client judges the master as a new one would.
 
 use super::{
     Marker, MarkerEditor, MarkerState, Observation, Origin, Reading, RestartPolicy, Rules, RunId,
@@ -115,15 +115,23 @@ impl<R: Rules> MarkerEditor<R> {
     /// Whether every lock has expired that was lost with the membership `before`, whose process has
     /// been `silent_for` so long.
     fn has_expired(&self, before: Marker, silent_for: Duration, seen: &Observation) -> bool {
-        let quarantine = self.config.quarantine();
-
-        // Another process may have gone on granting locks while this one was running.
         let is_same_process = seen.identity.is_process_of(before);
-        let may_have_served = !is_same_process && R::AWAITS_PREDECESSOR && silent_for < quarantine;
+        let Some(lost_at) = self.lost_at(seen, is_same_process) else {
+            return false;
+        };
+        let ago = lost_at.until(seen.server.time);
 
-        let lost_at = self.lost_at(seen, is_same_process);
-        let is_past = lost_at.is_some_and(|lost_at| lost_at.plus(quarantine) <= seen.server.time);
-        R::OBJECTION_EXPIRES && is_past && !may_have_served
+        // Another process dates the loss by its own start. If its predecessor served after that, the
+        // address has moved, and nothing shows when. A cautious client never rules that out.
+        let has_overlapped = ago > silent_for.saturating_add(self.config.drift.of(silent_for));
+        let may_have_moved = !is_same_process && (has_overlapped || self.is_cautious());
+
+        let is_past = ago >= self.config.quarantine();
+        R::OBJECTION_EXPIRES && is_past && !(R::AWAITS_PREDECESSOR && may_have_moved)
+    }
+
+    fn is_cautious(&self) -> bool {
+        self.is_watchful || self.config.policy == RestartPolicy::Strict
     }
 
     /// The latest time at which the server can have lost data, if anything shows that.
@@ -167,9 +175,8 @@ impl<R: Rules> MarkerEditor<R> {
         let may_fail_over = seen.replicated || seen.group.is_some();
         let is_quarantined = before.origin() == Origin::Loss
             && seen.server.time < before.since.plus(self.config.quarantine());
-        let is_cautious = self.is_watchful || self.config.policy == RestartPolicy::Strict;
 
-        !is_known_process || may_fail_over || is_quarantined || is_cautious
+        !is_known_process || may_fail_over || is_quarantined || self.is_cautious()
     }
 }
 

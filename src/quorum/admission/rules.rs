@@ -39,7 +39,7 @@ pub trait Rules: Copy + Debug {
     const REMEMBERS_MEMBERS: bool = true;
     /// That objection ends once the loss is a whole quarantine ago.
     const OBJECTION_EXPIRES: bool = true;
-    /// But not before the previous process has been silent for as long.
+    /// But a new process cannot date a loss to a time at which its predecessor still served.
     const AWAITS_PREDECESSOR: bool = true;
     /// Without `INFO`, a marker is void if the script that is recorded with it is gone.
     const RECORDED_SCRIPT: bool = true;

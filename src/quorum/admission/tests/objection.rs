@@ -149,7 +149,7 @@ fn a_client_objects_only_with_a_reason_but_then_also_late() {
 }
 
 #[test]
-fn an_objection_expires_once_the_loss_and_the_last_contact_are_a_quarantine_ago() {
+fn an_objection_expires_once_the_loss_is_known_to_be_a_quarantine_ago() {
     let just_under = QUARANTINE.saturating_sub(Duration::from_millis(1));
     let lost = |span: Duration| called(ago(span + QUARANTINE));
     let long = QUARANTINE * 3;
@@ -159,6 +159,7 @@ fn an_objection_expires_once_the_loss_and_the_last_contact_are_a_quarantine_ago(
         ("a restart",                  "before", lost(QUARANTINE),    QUARANTINE,     false),
         ("a recent restart",           "before", lost(just_under),    long,           true),
         ("a predecessor that served",  "before", lost(long),          just_under,     true),
+        ("also if that was long ago",  "before", lost(long),          QUARANTINE * 2, true),
         ("an abandoned roll call",     "before", claimed(ago(long)),  long,           false),
         ("a server declared new",      "before", member("now", ServerTime::ZERO), long, true),
         ("a flush beside a replica",   "now",    lost(QUARANTINE),    Duration::ZERO, false),
@@ -176,6 +177,12 @@ fn an_objection_expires_once_the_loss_and_the_last_contact_are_a_quarantine_ago(
 
         let found = accepted(editor(RestartPolicy::Usual), &seen, known);
         assert_eq!(found.is_none(), objects, "{case}");
+
+        let watchful = editor(RestartPolicy::Usual).watchful(true);
+        for cautious in [watchful, editor(RestartPolicy::Strict)] {
+            let found = accepted(cautious, &seen, known);
+            assert_eq!(found.is_none(), objects || run_id == "before", "{case}");
+        }
     }
 }
 

@@ -50,7 +50,7 @@ const DEFAULTS: Bounds = Bounds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Claim {
     OneHolder,
-    /// No client counts a new process while a lock can be valid from its own time with the previous one.
+    /// No client that knew the previous process counts a new one while a lost lock can be valid.
     PredecessorIsAwaited,
     /// No quarantine begins once clients can see that every lost lock has expired.
     NoNeedlessQuarantine,
@@ -272,6 +272,6 @@ fn an_objection_outlasts_the_locks_of_a_replaced_server() {
     };
     is_needed::<IgnoresPredecessor>(
         bounds,
-        "1 asks for the lock, Replacement, 1 sends look, 1 sends claim, a tick, 1 sends commit",
+        "Replacement, 1 sends look, 1 sends claim, a tick, 1 sends commit",
     );
 }

@@ -123,9 +123,7 @@ pub(super) struct Client {
     pub(super) hold: Option<u8>,
     has_key: bool,
     listed_in: Option<u8>,
-    /// When the running process last served it as a member.
-    served_at: Option<u8>,
-    /// Until when a lock can be valid that an earlier process granted while it served this client.
+    /// Until when a lock can be valid that was granted by an earlier process which this client knew.
     pub(super) barred_until: u8,
 }
 
@@ -209,7 +207,6 @@ impl<R: Rules> State<R> {
 
         if editor.membership(&seen, &client.remembered, now).is_some() {
             client.known_script = server.recorded_script.filter(|_| !client.has_info);
-            client.served_at = Some(self.now);
         }
         let reading = editor.read(&seen, &mut client.remembered, now);
         client.remembered.unexamined_losses = client.remembered.unexamined_losses.min(1);
@@ -253,7 +250,6 @@ impl<R: Rules> State<R> {
 
         let (server, client) = (&mut self.server, &mut self.clients[c]);
         client.remembered.handle_contact(moment(self.now));
-        client.served_at = Some(self.now);
         if server.key.is_some() || server.ledger.is_some_and(|it| it.entry.is_some()) {
             return;
         }
@@ -325,8 +321,9 @@ impl<R: Rules> State<R> {
         for (client, machine) in self.clients.iter_mut().zip(&mut self.machines) {
             machine.handle_disconnected(0);
             (client.read, client.ledger) = (None, None);
-            let until = client.served_at.take().map_or(0, |served_at| served_at + T);
-            client.barred_until = client.barred_until.max(until);
+            if client.remembered.membership.is_some() {
+                client.barred_until = self.now + T;
+            }
         }
     }
 
