@@ -54,7 +54,7 @@ fn a_tls_url_reports_the_missing_feature() {
 #[test]
 fn study_reports_the_missing_feature() {
     for line in ["study", "study --help", "study run flush --seed 2"] {
-        let said = output(crate::support::bare(), words(line));
+        let said = output(bare(), words(line));
         let is_clear = said.expect(2).err.contains("without its feature 'study'");
         assert!(is_clear, "{line}: {said:?}");
     }
