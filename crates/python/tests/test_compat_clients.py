@@ -293,6 +293,7 @@ def test_blocking_acquire_does_not_overtake_a_waiter(server, client, key):
 
 def test_lock_never_expires_if_the_watchdog_cannot_connect(logged):
     with servers.redis("--maxclients", "1") as server, compat.Redis.from_url(server.url) as client:
+        assert client.ping()  # This takes the only connection.
         with client.lock("k"):
             assert client.ttl("k") == -1
             assert not client.lock("k").acquire(blocking_timeout=0.2)
