@@ -4,7 +4,8 @@
 //! library's exact version.
 
 pub use crate::config::text::{check_prefix, unquote};
-pub use crate::engine::Clearance;
+pub use crate::engine::{Confirmation, DELETABLE_SUFFIX, Recollection, Relayed, Ruling};
+pub use crate::lock::ExternalLock;
 #[cfg(feature = "durations")]
 pub use crate::lock::settings;
 pub use crate::master::commands::entry::Removed;
@@ -24,9 +25,10 @@ pub fn without_ledger(mut builder: crate::Builder) -> crate::Builder {
     builder
 }
 
-/// Makes a handle that only judges external locks. It must know that before it first reads a marker.
-pub fn as_observer(mut builder: crate::Builder) -> crate::Builder {
-    builder.is_observer = true;
+/// Makes a handle for [`ExternalLock`]s. It does without a ledger that the ACL forbids, and takes a
+/// flush beside replicas for no failover.
+pub fn for_external_locks(mut builder: crate::Builder) -> crate::Builder {
+    builder.is_external = true;
     builder
 }
 

@@ -20,11 +20,12 @@ mod thread;
 
 pub(crate) use caller::{Acquisition, OnRefusal, Room, Slots, Subscription};
 pub(crate) use shared::{
-    AcquireRequest, Core, LockState, Lookup, Mailbox, RepairReport, Report, Settings, Sighting,
-    Trust,
+    AcquireRequest, Core, LockState, Lookup, Mailbox, RepairReport, Report, Settings, Trust,
 };
 pub use shared::{
-    Attempts, Clearance, Diagnosis, DisabledFeature, Membership, PendingCleanup, WakeUps,
+    Attempts, Confirmation, Diagnosis, DisabledFeature, Membership, PendingCleanup, Recollection,
+    Ruling, WakeUps,
 };
-pub(crate) use tasks::{RelayedReading, period_replies};
+pub use tasks::{DELETABLE_SUFFIX, Relayed};
+pub(crate) use tasks::{judge_relayed, period_replies};
 pub(crate) use thread::EngineHandle;

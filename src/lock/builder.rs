@@ -52,7 +52,7 @@ pub struct Builder {
     pub(super) restarts: Restarts,
     pub(crate) roll_call: Duration,
     pub(crate) keeps_ledger: bool,
-    pub(crate) is_observer: bool,
+    pub(crate) is_external: bool,
     fence_jump: Option<bool>,
     warn_held_percent: u32,
 }
@@ -106,7 +106,7 @@ impl Builder {
             restarts: Restarts::default(),
             roll_call: ROLL_CALL,
             keeps_ledger: true,
-            is_observer: false,
+            is_external: false,
             fence_jump: None,
             warn_held_percent: WARN_HELD_PERCENT,
         }
@@ -381,7 +381,7 @@ impl Builder {
             watchful: self.restarts == Restarts::Watchful,
             fence_jump: self.fence_jump.map_or_else(fence_jump_variable, Ok)?,
             keeps_ledger: self.keeps_ledger,
-            is_observer: self.is_observer,
+            is_external: self.is_external,
             connect_timeout,
             wake_ups: self.wake_ups,
             fair: self.fair && self.wake_ups,

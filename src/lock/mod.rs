@@ -29,13 +29,14 @@ mod schedule;
 pub mod settings;
 mod status;
 
-mod clearance;
+mod external;
 mod force;
 mod maintenance;
 
 pub use crate::telemetry::Stats;
 pub use builder::Builder;
 pub use election::{Election, Leader, Leadership, Observer};
+pub use external::ExternalLock;
 pub use guard::{Guard, Released};
 pub use handle::Redlock;
 pub use held::Held;

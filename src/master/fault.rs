@@ -4,7 +4,7 @@
 //! errors and fixed text, never from a connection URL.
 //!
 //! Two readers in other crates decide by the words of a fault or a configuration error:
-//! - Python's `compat/_server.py` takes its fallback for TLS, and so keeps its quarantine, by
+//! - Python's `compat/_server.py` stops retrying a handshake that TLS rules out, by
 //!   `_TLS_REFUSAL`. That matches the description of `Untrusted`, the errors of `config/tls.rs` and
 //!   `config/verifier.rs`, and "no TLS cipher" in `net/tls_probe.rs`. It also matches the ordinary
 //!   words "the certificate ", and must not match "may require a client certificate" in `net/open.rs`.

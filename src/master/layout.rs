@@ -12,8 +12,6 @@ use crate::quorum::RESERVED_PREFIX;
 pub(crate) const CAUSE_KEY: &str = "quorumlock:cause";
 /// Rewritten before each `WAIT`; `group/confirm.rs` says why, and `group/links.rs` explains its value.
 pub(crate) const CONFIRM_KEY: &str = "quorumlock:confirm";
-/// Holds `RUN_ID SINCE END`: for external locks, that marker's quarantine ends at the server time `END`.
-pub(crate) const FLUSH_KEY: &str = "quorumlock:flushed";
 /// Lists the holders of all locks, on a master that can evict; see `commands/ledger.rs`.
 pub const LEDGER_KEY: &str = "quorumlock:ledger";
 /// Records the replication ID under which a promoted server was admitted.

@@ -141,9 +141,7 @@ pub use self::{
 };
 
 #[cfg(feature = "client")]
-pub(crate) use admission::{
-    ErasureEvidence, GroupEvidence, Judgement, Process, TtlEvidence, UPTIME_ERROR,
-};
+pub(crate) use admission::{GroupEvidence, Process, TtlEvidence, UPTIME_ERROR};
 #[cfg(feature = "client")]
 pub(crate) use catch_up::CatchUp;
 #[cfg(feature = "client")]

@@ -10,12 +10,12 @@
 //!    threads take is therefore never locked during a fork. `initialize` keeps this true of PyO3.
 
 mod acquisition;
-mod clearance;
 mod client;
 #[cfg(windows)]
 mod clock;
 mod credentials;
 mod error;
+mod external;
 mod guard;
 mod hints;
 mod holder;
@@ -34,9 +34,9 @@ mod _native {
     #[pymodule_export]
     use crate::{
         acquisition::Acquisition,
-        clearance::Clearance,
         client::Client,
         credentials::ProviderCall,
+        external::{ExternalLock, Recollection, judge},
         guard::{Guard, Tether},
         holder::Observer,
         initialize::initialize,
@@ -56,6 +56,8 @@ mod _native {
 
     #[pymodule_export]
     const BARRIERS_SQL: &str = quorumlock::postgres::barriers::SQL;
+    #[pymodule_export]
+    const DELETABLE_SUFFIX: &str = quorumlock::__private::DELETABLE_SUFFIX;
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
 }

@@ -291,16 +291,6 @@ def test_blocking_acquire_does_not_overtake_a_waiter(server, client, key):
     assert order == ["waiter", "latecomer"]
 
 
-def test_lock_never_expires_if_the_watchdog_cannot_connect(logged):
-    with servers.redis("--maxclients", "1") as server, compat.Redis.from_url(server.url) as client:
-        assert client.ping()  # This takes the only connection.
-        with client.lock("k"):
-            assert client.ttl("k") == -1
-            assert not client.lock("k").acquire(blocking_timeout=0.2)
-        assert not client.exists("k")
-    logged("never expires", "no watchdog")
-
-
 @pytest.mark.parametrize("version", ["4.6.0", "5.0.0"])
 def test_errors_with_an_old_redis_py(program, older, server, version):
     program(
@@ -347,48 +337,6 @@ def test_errors_on_several_masters_have_redis_pys_texts(client, memory, key):
     assert list(texts(compat.Lock, memory, memory.steal)) == list(theirs)
 
 
-@pytest.mark.parametrize(
-    "policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"]
-)
-@pytest.mark.parametrize("rights", ["+info", "-info"])
-def test_a_full_server_gives_a_lock_without_a_timeout_no_second_holder(policy, rights, caplog):
-    with servers.redis("--maxmemory", "8mb", "--maxmemory-policy", policy) as server:
-        admin = redis.Redis.from_url(server.url)
-        admin.execute_command("ACL SETUSER default", rights)
-        with compat.Redis.from_url(server.url) as client, client.lock("k"):
-            admin.set("page", "cached", ex=600)
-            admin.config_set("maxmemory", 1)
-            while admin.exists("page"):
-                pass
-            admin.config_set("maxmemory", "8mb")
-
-            assert not client.lock("k").acquire(blocking=False)
-            assert client.ttl("k") == -1
-        admin.close()
-    assert caplog.text.count("never expires") == 1
-
-
-@pytest.mark.parametrize(
-    ("limit", "policy"), [("0", "volatile-lru"), ("8mb", "noeviction"), ("8mb", "allkeys-lru")]
-)
-def test_keeps_the_watchdog_where_an_expiry_adds_no_risk(limit, policy, caplog):
-    with servers.redis("--maxmemory", limit, "--maxmemory-policy", policy) as server:
-        with compat.Redis.from_url(server.url) as client, client.lock("k"):
-            assert client.ttl("k") > 0
-            assert not client.exists("quorumlock:ledger")
-    assert "never expires" not in caplog.text
-
-
-@pytest.mark.parametrize("timeout", [None, 30])
-def test_a_bare_delete_frees_the_lock_on_a_server_that_evicts(timeout):
-    with servers.redis("--maxmemory", "8mb", "--maxmemory-policy", "volatile-lru") as server:
-        with compat.Redis.from_url(server.url) as client:
-            assert client.lock("k", timeout=timeout).acquire()
-            client.delete("k")
-            with client.lock("k", timeout=timeout, blocking_timeout=5):
-                assert not client.exists("quorumlock:ledger")
-
-
 def test_late_copy_of_an_acquisition_changes_nothing(client, key):
     with mock.patch.object(client, "evalsha", wraps=client.evalsha) as evalsha:
         lock = client.lock(key, timeout=30)
@@ -428,9 +376,9 @@ def test_greenlets_keep_their_tokens_if_gevent_patches_late(program, server):
     """).finish()
 
 
-@pytest.mark.parametrize(("timeout", "scripts"), [(30, 3), (None, 5)])
+@pytest.mark.parametrize(("timeout", "scripts"), [(30, 3), (None, 4)])
 def test_scripts_of_a_cycle_and_a_refused_try(timeout, scripts):
-    """The watchdog adopts a lock with a pipeline of two."""
+    """The handle confirms a lock for the watchdog with an extension."""
     with servers.redis() as server, compat.Redis.from_url(server.url) as client:
         for _ in range(2):  # The first one connects.
             client.config_resetstat()

@@ -1,13 +1,15 @@
 """Runs the same seeded calls and faults against redis-py's lock and ours, and compares each step.
 
 Each side has its own database on one server. The documented differences are left out: a restart,
-the expiry of a lock without a timeout, and the deletes that ours sends after a failure.
+a flush unless the restart mode is `off`, the ledger, the expiry of a lock without a timeout, and
+the deletes that ours sends after a failure.
 """
 
 import asyncio
 import collections
 import contextlib
 import inspect
+import os
 import random
 from unittest import mock
 
@@ -23,6 +25,8 @@ import servers
 from quorumlock import compat
 
 STEPS = 120
+# Without HSCAN, a native client that connects while INFO is forbidden keeps no ledger.
+ALLOW = "ACL SETUSER app +@all -hscan"
 # Far apart, and far longer than a run, so that an expiry can be compared in hundreds of seconds.
 TIMEOUTS = [1000, 1000, 3000.5, 10**6, 0, None, None, -1]
 
@@ -143,18 +147,19 @@ class Run:
 
     def disturb(self):
         """Makes a change that lasts."""
+        erasures = [
+            ["FLUSHDB"],
+            ["SWAPDB DB 9", "SELECT 9", "FLUSHDB", "SELECT DB"],
+            ["SET quorumlock:member nonsense"],
+            ["SCRIPT FLUSH"],  # Without INFO, that looks like a restart.
+        ]
         commands = self.random.choice(
             [
                 *4 * [["DEL KEY"]],
                 ["SET KEY thief EX 5000"],
                 ["SET KEY thief"],
                 ["DEL KEY", "RPUSH KEY item"],
-                ["FLUSHDB"],
-                ["SWAPDB DB 9", "SELECT 9", "FLUSHDB", "SELECT DB"],
-                # As an eviction, which INFO would count too.
-                ["SELECT 9", "FLUSHDB", "SELECT DB", "DEL quorumlock:member"],
-                ["SET quorumlock:member nonsense"],
-                ["SCRIPT FLUSH"],
+                *(erasures if os.environ["QUORUMLOCK_RESTARTS"] == "off" else []),
                 ["CLIENT KILL USER app"],
             ]
         )
@@ -175,10 +180,10 @@ class Run:
                 "CONFIG SET min-replicas-to-write 0",
             ),
             "down": ("CONFIG SET port 0", f"CONFIG SET port {self.port}"),
-            "no writes": ("ACL SETUSER app -set", "ACL SETUSER app +@all"),
-            "no scripts": ("ACL SETUSER app -@scripting", "ACL SETUSER app +@all"),
-            "no info": ("ACL SETUSER app -info -time", "ACL SETUSER app +@all"),
-            "nothing dangerous": ("ACL SETUSER app -@dangerous", "ACL SETUSER app +@all"),
+            "no writes": ("ACL SETUSER app -set", ALLOW),
+            "no scripts": ("ACL SETUSER app -@scripting", ALLOW),
+            "no info": ("ACL SETUSER app -info -time", ALLOW),
+            "nothing dangerous": ("ACL SETUSER app -@dangerous", ALLOW),
             "own key only": (
                 f"ACL SETUSER app resetkeys ~{self.sides[0].stored_key} resetchannels",
                 "ACL SETUSER app allkeys allchannels",
@@ -284,10 +289,12 @@ async def compare(seed, kinds, port, socket):
     [(redis.lock.Lock, compat.Lock), (redis.asyncio.lock.Lock, compat.AsyncLock)],
     ids=["sync", "asyncio"],
 )
+@pytest.mark.parametrize("mode", ["default", "off"])
 @pytest.mark.timeout(600)
-def test_same_outcomes_as_redis_py(kinds, seeds, tmp_path_factory):
+def test_same_outcomes_as_redis_py(kinds, seeds, mode, tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_RESTARTS", mode)
     socket, outcomes = str(tmp_path_factory.mktemp("s") / "r"), collections.Counter()
-    user = "--user app on >secret ~* &* +@all".split()
+    user = "--user app on >secret ~* &* +@all -hscan".split()
     with servers.redis("--unixsocket", socket, *user) as server:
         for seed in seeds:
             print("seed", seed)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 import shutil
 import subprocess
 import time
@@ -14,7 +15,7 @@ from redis.retry import Retry
 
 import servers
 from proxy import Proxy
-from quorumlock import compat
+from quorumlock import LockLost, Redlock, compat
 from quorumlock._runtime import _clock
 from quorumlock.compat import _mirror, _server
 
@@ -78,7 +79,8 @@ class Site:
         try:
             assert lock.acquire(blocking=False)
         except redis.ConnectionError as error:
-            assert "quarantined" in str(error) and not self.admin.exists("app:k")
+            assert re.search("quarantined|may have lost", str(error))
+            assert not self.admin.exists("app:k")
             return False
         lock.release()
         return True
@@ -147,30 +149,27 @@ def untrusted(site):
     right = site.authority.read_text()
     create = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=other -keyout key -out authority"
     subprocess.run(create.split(), cwd=site.folder, check=True)
-    _mirror.warn_of_fallback.cache_clear()
     yield
     site.authority.write_text(right)
 
 
 full = configured("CONFIG SET maxclients 2", "CONFIG SET maxclients 100")
 
-# Each fault, its warning, whether a restart is still quarantined, and whether strict mode waits.
+# Each fault, its warning, and whether a restart is still quarantined.
 FAULTS = {
-    "maxclients": (full, "max number of clients", True, True),
-    "maxclients with TLS": (full, "maxclients", True, True),
-    "closed connections": (closed, "connection", True, True),
-    "dropped packets": (silent, "native client fails", True, True),
-    "changed password": (acl("resetpass >new"), "WRONGPASS", True, True),
-    "EVAL forbidden": (acl("-eval"), "'eval'", True, True),
-    "INFO all too": (acl("-eval -info +info|server +info|replication"), "'eval'", True, True),
-    "invalid setting": (variable("QUORUMLOCK_FENCE_JUMP", "7"), "FENCE_JUMP", True, True),
-    "missing file": (variable("QUORUMLOCK_TLS_CA", "no-certificate"), "tls_ca", True, True),
-    "another server": (other_server, "another server", True, True),
-    "another database": (other_database, "another database", True, False),
-    "INFO forbidden": (acl("-info"), "INFO", False, False),
-    "TIME forbidden": (acl("-time"), "time", False, False),
-    "marker forbidden": (acl("resetkeys ~app:*"), MARKER, False, False),
-    "unknown issuer with TLS": (untrusted, "only redis-py accepts", False, False),
+    "maxclients": (full, "max number of clients", True),
+    "maxclients with TLS": (full, "maxclients", True),
+    "closed connections": (closed, "connection", True),
+    "dropped packets": (silent, "native client fails", True),
+    "changed password": (acl("resetpass >new"), "WRONGPASS", True),
+    "EVAL forbidden": (acl("-eval"), "'eval'", True),
+    "INFO all too": (acl("-eval -info +info|server +info|replication"), "'eval'", True),
+    "invalid setting": (variable("QUORUMLOCK_FENCE_JUMP", "7"), "FENCE_JUMP", True),
+    "missing file": (variable("QUORUMLOCK_TLS_CA", "no-certificate"), "tls_ca", True),
+    "another server": (other_server, "another server", True),
+    "another database": (other_database, "SELECT", True),
+    "marker forbidden": (acl("resetkeys ~app:*"), MARKER, False),
+    "unknown issuer with TLS": (untrusted, "only redis-py accepts", True),
 }
 
 
@@ -188,18 +187,18 @@ def site(name, tmp_path, monkeypatch, certificate, caplog):
 
 @pytest.mark.parametrize("name", FAULTS)
 def test_fault_is_named_and_stops_no_lock(site, name, caplog):
-    fault, cause, *_ = FAULTS[name]
+    fault, cause, _ = FAULTS[name]
     site.mark(seconds_ago=3600)
     with fault(site):
         assert site.is_granted() and site.is_granted()
         assert cause in caplog.text and len(caplog.messages) == 1
-        site.admin.flushall()
-        assert site.is_granted() and site.is_granted(after=60)
+        assert site.is_granted(after=60) and len(caplog.messages) == 1
 
 
 @pytest.mark.parametrize("name", FAULTS)
 def test_restart_during_the_fault(site, name):
-    fault, _, is_protected, _ = FAULTS[name]
+    fault, _, is_protected = FAULTS[name]
+    site.mark(seconds_ago=3600)
     with fault(site):
         assert site.is_granted()
         site.restart()
@@ -211,14 +210,14 @@ def test_restart_during_the_fault(site, name):
 
 @pytest.mark.parametrize("name", FAULTS)
 def test_everything_returns_after_the_fault(site, name, caplog):
-    def is_observed():
+    def is_watched():
         assert site.is_granted(after=60)
         return "watched for restarts again" in caplog.text
 
     site.mark(seconds_ago=3600)
     with FAULTS[name][0](site):
         assert site.is_granted()
-    servers.wait_until(is_observed)
+    servers.wait_until(is_watched)
     with site.client.lock("app:k"):
         assert site.admin.ttl("app:k") > 0
     site.restart()
@@ -227,15 +226,42 @@ def test_everything_returns_after_the_fault(site, name, caplog):
     assert not site.is_granted()
 
 
-@pytest.mark.parametrize("name", FAULTS)
-def test_strict_mode_waits_only_during_the_fault(site, name, monkeypatch):
-    fault, *_, waits = FAULTS[name]
-    monkeypatch.setenv("QUORUMLOCK_RESTARTS", "strict")
-    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "600s")
-    site.mark(seconds_ago=3600, max_ttl=600_000)
-    with fault(site):
-        assert site.is_granted() != waits
-    servers.wait_until(lambda: site.is_granted(after=60))
+@pytest.mark.parametrize("mode", ["watchful", "strict"])
+def test_cautious_mode_quarantines_a_flush_during_the_fault(site, mode, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_RESTARTS", mode)
+    site.mark(seconds_ago=3600)
+    with full(site):
+        assert site.is_granted()
+        site.admin.flushall()
+        assert not site.is_granted(after=1)
+
+
+def test_flush_during_the_fault_waits_for_the_holders_of_other_processes(site):
+    site.mark(seconds_ago=3600)
+    with Redlock(f"redis://127.0.0.1:{site.port}") as native, closed(site):
+        held = native.lock("app:k").acquire()
+        site.admin.flushall()
+        assert not site.is_granted()
+        with pytest.raises(LockLost):
+            held.release()
+
+
+def test_known_restart_overrides_the_roll_call_of_a_newcomer(site):
+    assert site.is_granted()
+    with closed(site):
+        site.restart()
+        site.admin.set(
+            MARKER, f"fresh {site.admin.info()['run_id']} {time.time() * 1000:.0f} 60000"
+        )
+    assert not site.is_granted()
+
+
+def test_invalid_marker_stops_no_lock_and_hides_no_restart(site):
+    site.admin.set(MARKER, "nonsense")
+    assert site.is_granted() and site.admin.get(MARKER) == b"nonsense"
+    site.admin.save()
+    site.restart()
+    assert not site.is_granted()
 
 
 @pytest.mark.parametrize("fault", [full, acl("resetkeys ~app:* %R~*")], ids=["full", "read-only"])
@@ -288,8 +314,7 @@ def test_fault_is_logged_only_if_it_outlasts_the_quarantine(site, caplog):
     assert site.is_granted()
     with closed(site):
         site.restart()
-        with pytest.raises(redis.ConnectionError, match="native client fails"):
-            site.client.lock("app:k", timeout=30).acquire(blocking=False)
+        assert not site.is_granted()
         assert "only by acquisitions" not in caplog.text
         site.mark(seconds_ago=3600)
         assert site.is_granted() and "only by acquisitions" in caplog.text
@@ -305,6 +330,15 @@ def test_new_process_notices_a_promotion_during_the_fault(site):
         assert site.is_granted()
 
 
+@pytest.mark.parametrize("rules", ["-info", "-time"])
+def test_restart_is_quarantined_under_a_narrow_acl(site, rules):
+    with acl(rules)(site):
+        assert site.is_granted()
+        site.restart()
+        servers.wait_until(lambda: site.admin.exists(MARKER))
+        assert not site.is_granted()
+
+
 @pytest.mark.parametrize("rules", ["-info", "resetkeys ~app:*"])
 def test_protection_returns_as_soon_as_the_acl_allows(site, rules):
     with acl(rules)(site):
@@ -315,11 +349,11 @@ def test_protection_returns_as_soon_as_the_acl_allows(site, rules):
 
 
 @pytest.mark.wide
-def test_idle_observer_retries_a_forbidden_reading(site):
+def test_idle_handle_retries_a_forbidden_reading(site):
     def denials():
         return sum(entry["count"] for entry in site.admin.acl_log())
 
-    with acl("-info")(site):
+    with acl("resetkeys ~app:*")(site):
         assert site.is_granted()
         first = denials()
         time.sleep(20)
@@ -339,7 +373,7 @@ def test_dropped_idle_socket_does_not_stall_an_acquisition(site, caplog):
 def test_untrusted_certificate_after_a_trusted_one_keeps_the_quarantine(site):
     assert site.is_granted()
     with untrusted(site):
-        _mirror._live.clear()  # The next native client reads the file.
+        _server.server_of(site.client).replace_handle()  # The next one reads the file.
         assert site.is_granted(after=60)
         site.restart()
         assert not site.is_granted()
@@ -361,10 +395,10 @@ def test_waiter_ignores_the_holder_on_the_other_server(site):
         assert time.monotonic() - began < 10
 
 
-def test_watchdog_reconnects_without_an_observer(site, monkeypatch, caplog):
+def test_watchdog_reconnects_without_restart_protection(site, monkeypatch, caplog):
     monkeypatch.setenv("QUORUMLOCK_RESTARTS", "off")
     with other_server(site), site.client.lock("app:k"):
-        assert site.admin.ttl("app:k") == -1 and "two servers" in caplog.text
+        assert site.admin.ttl("app:k") == -1 and "another server" in caplog.text
     site.skipped += 60
     with site.client.lock("app:k"):
         assert site.admin.ttl("app:k") > 0

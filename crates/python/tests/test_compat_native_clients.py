@@ -1,11 +1,8 @@
-"""When the compatible lock gives up on a native client, replaces it, or waits for it."""
+"""When the compatible lock gives up on its native client, or replaces it."""
 
 import contextlib
-import os
 import shutil
-import signal
 import subprocess
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -73,8 +70,8 @@ def old_cipher(folder, certificate):
     return ["--tls-auth-clients", "no", *cipher], dict(ssl_ca_certs=certificate[0])
 
 
-# The set-ups in which only redis-py completes TLS, but restarts are still quarantined.
-RELAYED = [version_1_client, p521_client, trusted_certificate_file, old_cipher]
+# The set-ups in which only redis-py completes TLS.
+RELAYED = [version_1_client, p521_client, trusted_certificate_file, old_cipher, self_signed]
 
 
 class TlsSite(Site):
@@ -94,7 +91,6 @@ class TlsSite(Site):
         )
         self.start()
 
-        _mirror.warn_of_fallback.cache_clear()
         clock = SimpleNamespace(monotonic=lambda: _clock.monotonic() + self.skipped)
         monkeypatch.setattr(_server, "_clock", clock)
 
@@ -116,10 +112,9 @@ def tls(set_up, mode, tmp_path, monkeypatch, certificate):
 
 
 @pytest.mark.parametrize("mode", ["default", "strict", "off"])
-@pytest.mark.parametrize("set_up", [*RELAYED, self_signed])
+@pytest.mark.parametrize("set_up", RELAYED)
 def test_tls_that_only_redis_py_completes(tls, set_up, mode, caplog):
-    if set_up in RELAYED and mode == "strict":
-        tls.mark(seconds_ago=3600)
+    tls.mark(seconds_ago=3600)
     for _ in range(2):
         for timeout in (None, 30, None):
             with tls.client.lock("k", timeout=timeout, blocking=False):
@@ -127,7 +122,6 @@ def test_tls_that_only_redis_py_completes(tls, set_up, mode, caplog):
         tls.skipped += 60
     [warning] = caplog.messages
     assert "only redis-py accepts" in warning
-    assert ("no quarantine" in warning) == (set_up is self_signed or mode == "off")
 
 
 @pytest.mark.parametrize("mode", ["default", "strict"])
@@ -139,30 +133,6 @@ def test_restart_is_quarantined_without_native_tls(tls):
     assert not tls.is_granted()
     tls.forget()
     assert not tls.is_granted()
-
-
-@pytest.mark.parametrize("mode", ["default"])
-@pytest.mark.parametrize("set_up", [self_signed])
-@pytest.mark.parametrize("others", ["", "/etc/ssl/certs"])
-def test_restart_is_quarantined_with_an_unreadable_system_authority(tls, others, monkeypatch):
-    monkeypatch.setenv("SSL_CERT_FILE", f"{tls.folder}/missing")
-    monkeypatch.setenv("SSL_CERT_DIR", others)
-    assert tls.client.lock("app:k", timeout=30).acquire(blocking=False)
-    tls.restart()
-    assert not tls.is_granted()
-
-
-@pytest.mark.parametrize("mode", ["default", "strict", "off"])
-@pytest.mark.parametrize("set_up", [self_signed])
-def test_self_signed_server_beside_an_invalid_system_authority(tls, monkeypatch, caplog):
-    store = tls.folder / "invalid.pem"
-    store.write_text("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
-    monkeypatch.setenv("SSL_CERT_FILE", str(store))
-    for timeout in (None, 30):
-        with tls.client.lock("k", timeout=timeout, blocking=False):
-            assert tls.client.exists("k")
-    [warning] = caplog.messages
-    assert "only redis-py accepts" in warning
 
 
 @pytest.mark.parametrize("mode", ["strict"])
@@ -197,14 +167,12 @@ def test_strict_mode_without_native_tls_serves_a_client_that_cannot_write(tls):
 @pytest.mark.parametrize("mode", ["default", "strict"])
 @pytest.mark.parametrize("set_up", [version_1_client])
 @pytest.mark.parametrize("rules", ["-info", "resetkeys ~app:*"])
-def test_unwatched_server_without_native_tls_warns_once(tls, rules, caplog):
+def test_unwatched_server_without_native_tls_gets_each_warning_once(tls, rules, caplog):
     with acl(rules)(tls):
         for _ in range(2):
             with tls.client.lock("app:k", blocking=False):
                 tls.skipped += 60
-    *about_policy, warning = caplog.messages
-    assert "no watchdog and no quarantine" in warning
-    assert ["eviction policy" in text for text in about_policy] == [True] * (rules == "-info")
+    assert sorted("would go unnoticed" in text for text in caplog.messages) == [False, True]
 
 
 @pytest.mark.parametrize("mode", ["default", "strict"])
@@ -238,7 +206,6 @@ def test_failed_rollback_without_native_tls_keeps_the_quarantine(tls, monkeypatc
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(compat.Lock, "do_acquire", interrupt)
         tls.is_granted()
-    servers.wait_until(lambda: _server.server_of(tls.client).generation)
     assert not tls.is_granted()
 
 
@@ -267,18 +234,6 @@ def test_quarantine_does_not_repeat_a_refused_handshake(tls, monkeypatch):
     assert not any(tls.is_granted(after=2) for _ in range(5))
 
 
-def test_rejected_observer_leaves_the_watchdog_its_connection(site, caplog):
-    with site.client.lock("app:k", timeout=30):
-        [observer] = [c["id"] for c in site.admin.client_list() if "quorumlock" in c["name"]]
-    with site.client.lock("app:k"):
-        pass
-    with acl("resetpass >new")(site):
-        site.admin.client_kill_filter(_id=observer)
-        servers.wait_until(lambda: site.is_granted(after=60) and "WRONGPASS" in caplog.text)
-        with site.client.lock("app:k"):
-            assert site.admin.ttl("app:k") > 0
-
-
 def test_waiter_leaves_the_other_server_once_the_address_is_right(site):
     with other_server(site), redis.Redis("127.0.0.1", site.proxy.target) as other:
         other.set("app:k", "theirs", ex=600)
@@ -289,56 +244,6 @@ def test_waiter_leaves_the_other_server_once_the_address_is_right(site):
     began = time.monotonic()
     assert site.client.lock("app:k", timeout=30).acquire(blocking_timeout=20)
     assert time.monotonic() - began < 10
-
-
-@pytest.mark.parametrize("seconds", [3, pytest.param(13, marks=pytest.mark.wide)])
-@pytest.mark.parametrize("moment", ["connecting", "first check", "later check"])
-def test_stall_refuses_nothing_in_strict_mode(site, monkeypatch, moment, seconds):
-    observer = _server.Server.observer
-
-    def stall_first(*arguments):
-        monkeypatch.setattr(_server.Server, "observer", observer)
-        via = observer(*arguments)
-        if moment == "first check":
-            via.wait(via.client.status(b"connect"))
-        os.kill(site.process.pid, signal.SIGSTOP)
-        threading.Timer(seconds, os.kill, [site.process.pid, signal.SIGCONT]).start()
-        return via
-
-    monkeypatch.setenv("QUORUMLOCK_RESTARTS", "strict")
-    site.mark(seconds_ago=3600)
-    options = dict(username="app", password="secret", socket_timeout=60, socket_connect_timeout=2)
-    with compat.Redis("127.0.0.1", site.port, **options) as site.client:
-        assert moment != "later check" or site.is_granted()
-        monkeypatch.setattr(_server.Server, "observer", stall_first)
-        assert site.is_granted(after=60)
-
-
-def test_strict_mode_does_not_wait_for_an_observer_that_it_does_not_need(site, monkeypatch):
-    monkeypatch.setenv("QUORUMLOCK_RESTARTS", "strict")
-    site.mark(seconds_ago=3600)
-    site.native.update(socket_timeout=10, socket_connect_timeout=10)
-    assert site.is_granted()
-    site.proxy.drops_packets, began = True, time.monotonic()
-    assert site.is_granted(after=60)
-    assert time.monotonic() - began < 8
-
-
-@pytest.mark.parametrize("cause", ["restart", "marker"])
-def test_strict_mode_does_not_wait_for_an_observer_that_would_refuse_too(site, monkeypatch, cause):
-    monkeypatch.setenv("QUORUMLOCK_RESTARTS", "strict")
-    site.mark(seconds_ago=3600)
-    assert site.is_granted()
-
-    monkeypatch.setattr(compat.Lock, "_pause", lambda *_: pytest.fail("blocking=False has waited"))
-    site.native.update(socket_connect_timeout=1)
-    site.proxy.drops_packets = True
-    if cause == "restart":
-        site.restart()
-    else:
-        site.forget()
-        site.mark(seconds_ago=0)
-    assert not site.is_granted()
 
 
 @pytest.mark.parametrize("replicas", [None, 0])

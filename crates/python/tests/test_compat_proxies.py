@@ -10,7 +10,7 @@ import redis.asyncio
 
 import servers
 from quorumlock import compat
-from quorumlock.compat import _judge, _server
+from quorumlock.compat import _relay
 from router import Router
 from test_compat_faults import acl, name, site  # noqa: F401
 
@@ -27,23 +27,24 @@ def behind(count, info):
             yield router, client
 
 
-@pytest.mark.parametrize("mode", ["default", "strict"])
+@pytest.mark.parametrize("is_relayed", [False, True])
 @pytest.mark.parametrize("proxy", PROXIES)
-def test_locks_are_granted_with_one_warning(proxy, mode, monkeypatch, caplog):
-    monkeypatch.setenv("QUORUMLOCK_RESTARTS", mode)
+def test_locks_are_granted(proxy, is_relayed, monkeypatch):
+    if is_relayed:
+        monkeypatch.setenv("QUORUMLOCK_FENCE_JUMP", "7")  # No native client accepts this.
     with behind(*PROXIES[proxy]) as (router, client):
         # Those on the shard that INFO describes come last, since they look as on a plain server.
         keys = sorted((b"k%d" % number for number in range(12)), key=router.shard_of, reverse=True)
         for key in keys:
             with client.lock(key, blocking=False):
-                assert 0 < client.ttl(key) <= 30
+                assert (client.ttl(key) == -1) == is_relayed
                 assert not client.lock(key, timeout=30).acquire(blocking=False)
-            _server.server_of(client).verdict = _server.Verdict()  # As after a minute.
-    [warning] = caplog.messages
-    assert "would go unnoticed" in warning
 
 
-def test_shards_are_not_taken_for_restarts():
+@pytest.mark.parametrize("is_relayed", [False, True])
+def test_shards_are_not_taken_for_restarts(is_relayed, monkeypatch):
+    if is_relayed:
+        monkeypatch.setenv("QUORUMLOCK_FENCE_JUMP", "7")
     with behind(3, "envoy") as (router, client):
         keys = sorted((b"k%d" % number for number in range(12)), key=router.shard_of)
         for key in keys * 2:
@@ -68,7 +69,7 @@ def test_watchdog_extends_many_locks_on_each_shard(mode, monkeypatch):
         asyncio.run(main(router.port))
 
 
-def test_a_thousand_tries_have_one_winner_and_a_waiter_follows(caplog):
+def test_a_thousand_tries_have_one_winner_and_a_waiter_follows():
     async def main(port):
         url = f"redis://127.0.0.1:{port}?protocol=2"
         pool = redis.asyncio.BlockingConnectionPool.from_url(url, timeout=None, max_connections=8)
@@ -80,7 +81,6 @@ def test_a_thousand_tries_have_one_winner_and_a_waiter_follows(caplog):
         assert sum(asyncio.run(main(router.port))) == 1
         threading.Timer(0.2, client.delete, ["k"]).start()
         assert client.lock("k", timeout=30).acquire(blocking_timeout=30)
-    assert len(caplog.messages) == 1
 
 
 def test_proxy_that_names_its_only_server_keeps_the_quarantine(monkeypatch):
@@ -94,15 +94,15 @@ def test_proxy_that_names_its_only_server_keeps_the_quarantine(monkeypatch):
 
 
 def test_restart_between_a_script_and_info_is_not_taken_for_a_proxy(site, monkeypatch, caplog):  # noqa: F811
-    relay = _judge.Judge._relay
+    relay = _relay.Relay._relay
 
     def restart_first(*arguments):
-        monkeypatch.setattr(_judge.Judge, "_relay", relay)
+        monkeypatch.setattr(_relay.Relay, "_relay", relay)
         site.restart()
         return relay(*arguments)
 
     with acl("-eval")(site):
         assert site.is_granted()
-        monkeypatch.setattr(_judge.Judge, "_relay", restart_first)
+        monkeypatch.setattr(_relay.Relay, "_relay", restart_first)
         assert not site.is_granted(after=60)
     assert "unnoticed" not in caplog.text

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import os
+import re
 import signal
 import time
 
@@ -53,7 +54,8 @@ class Server:
         try:
             assert lock.acquire(blocking=False)
         except redis.ConnectionError as error:
-            assert "quarantined" in str(error) and not self.client.exists("k")
+            assert re.search("quarantined|may have lost", str(error))
+            assert not self.client.exists("k")
             return False
         lock.release()
         return True
@@ -94,93 +96,6 @@ def flush(client):
     client.flushdb()
 
 
-def swap(client):
-    client.swapdb(0, 1)
-
-
-def evict(client):
-    client.config_set("maxmemory-policy", "allkeys-lru")
-    client.config_set("maxmemory", 1)
-    servers.wait_until(lambda: not client.exists(MARKER))
-    client.config_set("maxmemory", 0)
-
-
-def test_django_cache_clear_on_a_primary_with_a_replica(program, server):
-    server.add_replica()
-    child = program(f"""
-        import django.conf
-        options = {{"REDIS_CLIENT_CLASS": "quorumlock.compat.Redis"}}
-        backend = dict(BACKEND="django_redis.cache.RedisCache", LOCATION={server.url!r})
-        django.conf.settings.configure(CACHES={{"default": backend | dict(OPTIONS=options)}})
-        from django.core.cache import cache
-        for timeout in (30, 30, None, 300):
-            with cache.lock(key, timeout=timeout, blocking_timeout=0):
-                pass
-            cache.clear()
-    """)
-    (warning,) = child.stdout.read().splitlines()
-    assert "flush or an eviction" in warning and child.wait() == 0
-
-
-@pytest.mark.parametrize("lose", [flush, swap, evict])
-def test_lost_marker_stops_only_the_native_lock(server, lose, caplog, in_new_process):
-    server.add_replica()
-    with Redlock(server.url) as redlock:
-        assert server.is_granted_natively(redlock) and server.is_granted()
-        lose(server.client)
-        assert server.is_granted() and server.is_granted(timeout=None)
-        assert in_new_process().endswith("True\n")
-        assert not server.is_granted_natively(redlock)
-    with Redlock(server.url) as newcomer:
-        assert not server.is_granted_natively(newcomer)
-    assert caplog.text.count("flush or an eviction") == 1
-
-
-@pytest.mark.parametrize("flush", [flush, swap])
-def test_flush_that_the_native_lock_notices_first(server, flush, in_new_process):
-    with Redlock(server.url, restarts="watchful") as redlock:
-        assert server.is_granted() and server.is_granted_natively(redlock)
-        flush(server.client)
-        assert not server.is_granted_natively(redlock)
-        servers.wait_until(lambda: server.client.exists(MARKER))
-        assert server.is_granted()
-        assert in_new_process().endswith("True\n")
-
-
-def test_flush_that_a_client_quarantines_later_without_recording_the_cause(server):
-    assert server.is_granted()
-    flush(server.client)
-    assert server.is_granted()
-    run_id, now = server.client.info("server")["run_id"], int(time.time() * 1000)
-    server.client.set(MARKER, f"member {run_id} {now} 60000")
-    assert server.is_granted()
-
-
-def test_uptime_shows_a_new_process_that_there_was_no_restart(server, in_new_process, monkeypatch):
-    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "1s")
-    servers.wait_until(lambda: server.client.info("server")["uptime_in_seconds"] > 2)
-    flush(server.client)
-    run_id, now = server.client.info("server")["run_id"], int(time.time() * 1000)
-    server.client.set(MARKER, f"member {run_id} {now + 60_000} 1000")  # The clock was set back.
-    assert in_new_process().endswith("True\n")
-
-
-def test_waiter_is_woken_after_a_flush(server):
-    server.add_replica()
-    assert server.is_granted()
-    flush(server.client)
-    assert server.client.lock("k", timeout=0.3).acquire()
-    assert server.client.lock("k", timeout=30, sleep=60).acquire(blocking_timeout=30)
-
-
-def test_flush_without_replicas_does_not_stop_a_new_native_client(server):
-    assert server.is_granted()
-    flush(server.client)
-    assert server.is_granted()
-    with Redlock(server.url) as redlock:
-        assert server.is_granted_natively(redlock)
-
-
 def test_watchful_mode_quarantines_after_a_flush(server, monkeypatch):
     monkeypatch.setenv("QUORUMLOCK_RESTARTS", "watchful")
     assert server.is_granted()
@@ -194,7 +109,7 @@ def test_strict_mode_waits_for_a_new_server_and_after_a_flush(server, monkeypatc
     assert not server.is_granted()
     run_id = server.client.info("server")["run_id"]
     server.client.set(MARKER, f"member {run_id} 1 60000")  # As `masters admit` would.
-    assert server.is_granted()
+    servers.wait_until(server.is_granted)
     flush(server.client)
     assert not server.is_granted()
 
@@ -220,11 +135,11 @@ def test_restart_is_quarantined_even_if_a_flush_follows(server, saved):
 def test_script_notices_a_restart_that_leaves_the_marker_as_it_was(server):
     server.add_replica()  # The snapshot then has the replication ID.
     assert server.is_granted()
-    _mirror._kept.clear()  # Without the observer, nothing else can record the restart.
+    _mirror._kept.clear()  # Without the handle, nothing else can record the restart.
     servers.wait_until(lambda: len(server.client.client_list("normal")) == 1)
     server.client.save()
     server.restart()
-    server.client.script_load(_script.TEXT)
+    server.client.script_load(_script.ACQUIRE.text)
     assert not server.is_granted()
 
 
@@ -256,7 +171,7 @@ def test_promotion_is_quarantined(server):
     assert not server.is_granted()
 
 
-@pytest.mark.parametrize("commands", ["+@all", "-eval"], ids=["observed", "relayed"])
+@pytest.mark.parametrize("commands", ["+@all", "-eval"], ids=["confirmed", "relayed"])
 def test_promoted_server_grants_nothing_without_the_lineage(server, monkeypatch, commands):
     monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "1s")
     server.client.execute_command("ACL SETUSER default resetkeys ~[^q]* ~quorumlock:[^l]*")
@@ -289,14 +204,13 @@ def test_another_maximum_ttl_is_no_obstacle(server):
         assert server.is_granted_natively(redlock)
 
 
-@pytest.mark.parametrize("has_record", [True, False])
-def test_released_flush_record_waives_the_quarantine(server, has_record):
+def test_released_flush_record_waives_no_quarantine(server):
     recorded = json.loads((FIXTURES / "0.1.2/flushed.json").read_text())
     _, run_id, since, _ = recorded[MARKER].split()
     own_id, now = server.client.info("server")["run_id"], str(int(time.time() * 1000))
-    for key in recorded if has_record else [MARKER]:
+    for key in recorded:
         server.client.set(key, recorded[key].replace(run_id, own_id).replace(since, now))
-    assert server.is_granted() == has_record
+    assert not server.is_granted()
 
 
 def test_user_of_the_released_acl_file_has_the_watchdog_and_the_quarantine(server):
@@ -316,22 +230,14 @@ def test_user_of_the_released_acl_file_has_the_watchdog_and_the_quarantine(serve
                 client.lock("locks:k").acquire(blocking=False)
 
 
-def test_newcomer_does_not_take_a_corrected_marker_for_a_flush(server, in_new_process, caplog):
-    assert server.is_granted()  # It came first after an empty restart, which it could not know.
-    run_id, now = server.client.info("server")["run_id"], int(time.time() * 1000)
-    server.client.set(MARKER, f"member {run_id} {now} 60000")  # A holder has reconnected.
-    assert not server.is_granted() and not server.is_granted()
-    assert "quarantined" in in_new_process()
-    assert "flush" not in caplog.text
-
-
 @pytest.mark.parametrize("timeout", [30, None])
-def test_service_that_refuses_info_in_scripts(server, monkeypatch, timeout):
+@pytest.mark.parametrize("commands", ["+@all", "-eval"], ids=["confirmed", "relayed"])
+def test_service_that_refuses_info_in_scripts(server, monkeypatch, timeout, commands):
     """As Redis Cloud and Redis Software do."""
-    text = _script.TEXT.replace("read('info'", "read('refused'")
-    assert text != _script.TEXT
-    monkeypatch.setattr(_script, "TEXT", text)
-    monkeypatch.setattr(_script, "SHA", server.client.script_load(text))
+    text = _script.ACQUIRE.text.replace("read('info'", "read('refused'")
+    assert text != _script.ACQUIRE.text
+    monkeypatch.setattr(_script, "ACQUIRE", _script._script(text))
+    server.client.execute_command("ACL SETUSER default", commands)
     assert server.is_granted(timeout)
     flush(server.client)
     assert server.is_granted(timeout)
@@ -341,20 +247,16 @@ def test_service_that_refuses_info_in_scripts(server, monkeypatch, timeout):
 
 @pytest.mark.parametrize("timeout", [30, None])
 @pytest.mark.parametrize("rules", ["~* +@all -@dangerous", "~app:* +@all"])
-def test_narrow_acl_gives_one_warning_and_one_retry_a_minute(server, rules, timeout, caplog):
+def test_narrow_acl_does_not_fill_the_log(server, rules, timeout):
     def denials_after(cycles):
         for _ in range(cycles):
             with client.lock("app:k", timeout=timeout):
-                pass
+                assert client.ttl("app:k") > 0
         return sum(entry["count"] for entry in server.client.acl_log(100))
 
     server.client.execute_command("ACL SETUSER app on >secret", *rules.split())
     with compat.Redis("127.0.0.1", server.port, username="app", password="secret") as client:
-        first = denials_after(1)
-        assert denials_after(20) == first
-        _server.server_of(client).verdict = _server.Verdict()  # As after a minute.
-        assert first < denials_after(1) == denials_after(20)
-    assert caplog.text.count("would go unnoticed") == 1
+        assert denials_after(2) == denials_after(20)
 
 
 def test_grant_does_not_count_on_a_process_that_the_library_does_not_reach(server):
@@ -365,7 +267,7 @@ def test_grant_does_not_count_on_a_process_that_the_library_does_not_reach(serve
         assert not server.is_granted()
 
 
-def test_restart_is_quarantined_without_the_observer_that_knew_the_server(server):
+def test_restart_is_quarantined_without_the_handle_that_knew_the_server(server):
     assert server.is_granted()
     _mirror._kept.clear()  # As after a change of password.
     servers.wait_until(lambda: len(server.client.client_list("normal")) == 1)
@@ -375,7 +277,7 @@ def test_restart_is_quarantined_without_the_observer_that_knew_the_server(server
         assert not server.is_granted_natively(redlock)
 
 
-def test_restart_is_quarantined_when_no_new_observer_can_be_built(server):
+def test_restart_is_quarantined_when_no_new_handle_can_be_built(server):
     assert server.is_granted()
     login = redis.UsernamePasswordCredentialProvider("default", "any")
     server.client.get_connection_kwargs()["credential_provider"] = login

@@ -1,28 +1,24 @@
-"""The native clients of a compatible lock: when they start, and what they may rely on."""
+"""The native client of a compatible lock: when it starts, and what it may rely on."""
 
 import asyncio
-import contextlib
 import functools
+from contextlib import nullcontext
 
 import pytest
 import redis
 import redis.asyncio
-from redis.backoff import NoBackoff
-from redis.retry import Retry
 
 import servers
-from quorumlock import Error, compat
-from quorumlock._options._request import Request
-from quorumlock._runtime._wait import wait
-from quorumlock.compat import _mirror, _server
+from quorumlock import compat
+from quorumlock.compat import _mirror
 
 MARKER = "quorumlock:member"
 
 
 @pytest.fixture
 def own():
-    """A server with the default settings, which nothing else uses."""
-    with servers.redis() as server:
+    """A server that nothing else uses."""
+    with servers.master() as server:
         yield server
 
 
@@ -30,19 +26,6 @@ def own():
 def admin(own):
     with redis.Redis.from_url(own.url) as client:
         yield client
-
-
-def as_app(server):
-    login = {"username": "app", "password": "pw"}
-    return compat.Redis("127.0.0.1", server.port, retry=Retry(NoBackoff(), 0), **login)
-
-
-def allow(admin, *rules):
-    admin.execute_command("ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", *rules)
-
-
-def observers_of(server):
-    return [place for place in _mirror._kept["observer"] if f":{server.port}/" in place[0]]
 
 
 @pytest.mark.parametrize("name", ["plain", "50%25 and %", "größe", b"\xff\x00\n"])
@@ -85,7 +68,7 @@ def test_lock_in_a_copy_of_the_database_never_expires(own):
             assert client.ttl("k") == -1
 
 
-def test_lock_is_refused_if_it_has_expired_during_a_pause(own, monkeypatch):
+def test_key_that_has_expired_during_a_pause_is_set_again(own, monkeypatch):
     class Paused(compat.Lock):
         def do_acquire(self, token):
             assert super().do_acquire(token)
@@ -93,8 +76,8 @@ def test_lock_is_refused_if_it_has_expired_during_a_pause(own, monkeypatch):
             return True
 
     monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "3s")
-    with compat.Redis.from_url(own.url) as client:
-        assert not Paused(client, "k").acquire(blocking=False)
+    with compat.Redis.from_url(own.url) as client, Paused(client, "k", blocking=False) as lock:
+        assert lock.owned() and client.ttl("k") > 0
 
 
 def test_thousand_tasks_each_get_a_watchdog(own, admin):
@@ -121,41 +104,15 @@ def test_subclass_that_sets_the_key_itself_starts_no_native_client(own, monkeypa
         def do_acquire(self, token):
             return self.redis.set(self.name, token, nx=True)
 
-    monkeypatch.setattr(_mirror, "single_for", lambda role, *_, **__: pytest.fail(role))
+    monkeypatch.setattr(_mirror, "single_for", lambda *_, **__: pytest.fail("it has started"))
     with compat.Redis.from_url(own.url) as client:
         assert Own(client, "k", timeout=timeout).acquire(blocking=False)
 
 
-def test_observer_without_info_writes_no_marker_before_it_is_asked(own, admin, monkeypatch):
-    def start_and_wait(server, client):
-        """An acquisition returns only once the observer has finished with the marker."""
-        has_started = start(server, client)
-        observer = server._observer().client
-        with contextlib.suppress(Error):
-            wait(observer.acquire(Request("probe", {"wait": 0}), None).operation).abandon()
-        return has_started
-
-    start = _server.Server.start_observer
-    monkeypatch.setattr(_server.Server, "start_observer", start_and_wait)
-    allow(admin, "-@dangerous")
-    with as_app(own) as client, client.lock("k", timeout=30):
-        assert not admin.exists(MARKER)
-
-
-def test_no_observer_stays_if_scripts_are_forbidden(own, admin):
-    allow(admin, "-@scripting")
-    with as_app(own) as client:
-        assert client.lock("k", timeout=30).acquire(blocking=False)
-        assert not observers_of(own)
-
-
-def test_failed_login_leaves_no_observer_with_its_error(own, admin, caplog):
-    with as_app(own) as client:
-        with pytest.raises(redis.AuthenticationError):
-            client.lock("k").acquire()
-        assert not observers_of(own)
-
-        allow(admin)
-        with client.lock("k"):
-            assert observers_of(own)
-    assert "native client fails" not in caplog.text
+@pytest.mark.parametrize("rules", ["off", "on -@scripting"])
+def test_client_that_is_refused_starts_no_native_client(own, admin, monkeypatch, rules):
+    admin.execute_command(f"ACL SETUSER app >pw ~* +@all {rules}")
+    monkeypatch.setattr(_mirror, "single_for", lambda *_, **__: pytest.fail("it has started"))
+    with compat.Redis("127.0.0.1", own.port, username="app", password="pw", retry=None) as client:
+        with pytest.raises(redis.AuthenticationError) if rules == "off" else nullcontext():
+            assert client.lock("k").acquire(blocking=False)

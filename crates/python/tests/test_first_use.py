@@ -132,10 +132,9 @@ def test_no_first_call_releases_the_gil(program, urls):
                 held.extend(40)
                 redlock.status(key)
                 redlock.holder(key)
-        replies = ["run_id:a\\r\\nuptime_in_seconds:999", *[None] * 6]
+        replies = ["run_id:a\\r\\nuptime_in_seconds:999", *[None] * 5]
         with contextlib.suppress(ValueError):
-            age = datetime.timedelta()
-            _native.Clearance.from_replies(("default", None, None), replies, age, True, None)
+            _native.judge(("default", datetime.timedelta(seconds=9), None), replies, None)
         _native.read_certificates([_native.parse_path(quorumlock.__file__), None, None], [""] * 3)
         redlock.close()
     """

@@ -5,9 +5,9 @@ import pytest
 import servers
 
 
-@pytest.fixture(scope="module")
-def url():
-    with servers.redis() as server:
+@pytest.fixture(scope="module", params=["noeviction", "volatile-lru", "allkeys-lru"])
+def url(request):
+    with servers.redis("--maxmemory", "64mb", "--maxmemory-policy", request.param) as server:
         yield server.url
 
 

@@ -27,6 +27,7 @@ use crate::quorum::{Deletion, Extension, Moment, Raised, RivalVerdict};
 use futures_channel::mpsc::UnboundedSender;
 use redis::{Cmd, Pipeline, Value};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Fewer requests are sent singly: a shared script would save next to nothing, except for readers.
@@ -376,7 +377,11 @@ impl Request {
 
     /// What it does to the entries of its lock, on a master with a ledger.
     fn ledger_action(&self) -> Option<(&Claim, Action)> {
-        let claim = self.claim().filter(|claim| claim.primitive.is_lock())?;
+        let is_listed = |claim: &&Arc<Claim>| !claim.is_unlisted.load(Ordering::Relaxed);
+        let claim = self
+            .claim()
+            .filter(|claim| claim.primitive.is_lock())
+            .filter(is_listed)?;
         let action = match self.command {
             Command::Acquire { .. } | Command::Recreate { .. } => Action::Take,
             Command::Extend { .. } | Command::Relist { .. } => Action::Keep,

@@ -5,25 +5,36 @@
 
 use crate::engine::shared::LockState;
 use crate::quorum::Moment;
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-/// In the order of their grants. Ended ones are removed only when the list is full.
 #[derive(Default)]
-pub(crate) struct Holds(Vec<(Moment, Weak<LockState>)>);
+pub(crate) struct Holds {
+    /// In the order of their grants. Ended ones are removed only when the list is full.
+    locks: Vec<(Moment, Weak<LockState>)>,
+    /// Keeps those alive that their callers have dropped without a release.
+    retained: VecDeque<Arc<LockState>>,
+}
 
 impl Holds {
     pub(super) fn add(&mut self, lock: &Arc<LockState>, now: Moment) {
-        if self.0.len() == self.0.capacity() {
-            self.0.retain(|(_, lock)| lock.strong_count() > 0);
-            self.0.shrink_to(2 * self.0.len() + 16);
-            self.0.reserve(self.0.len());
+        let locks = &mut self.locks;
+        if locks.len() == locks.capacity() {
+            locks.retain(|(_, lock)| lock.strong_count() > 0);
+            locks.shrink_to(2 * locks.len() + 16);
+            locks.reserve(locks.len());
         }
-        self.0.push((now, Arc::downgrade(lock)));
+        locks.push((now, Arc::downgrade(lock)));
+    }
+
+    pub(super) fn retain(&mut self, lock: Arc<LockState>, now: Moment) {
+        while (self.retained.pop_front_if(|lock| !lock.is_relied_on(now))).is_some() {}
+        self.retained.push_back(lock);
     }
 
     /// Each lock with the moment of its grant, the oldest first.
     pub(crate) fn iter(&self, now: Moment) -> impl Iterator<Item = (Moment, Arc<LockState>)> {
-        let alive = (self.0.iter()).filter_map(|(since, lock)| Some((*since, lock.upgrade()?)));
+        let alive = (self.locks.iter()).filter_map(|(since, lock)| Some((*since, lock.upgrade()?)));
         alive.filter(move |(_, lock)| lock.is_relied_on(now))
     }
 }

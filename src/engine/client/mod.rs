@@ -190,6 +190,13 @@ impl Client {
                 });
             }
             Request::Detach(lock) => self.cx.watchdog.remove(&lock),
+            Request::Track(lock) => {
+                self.cx.holds.add(&lock, now);
+                if lock.is_watched() {
+                    self.cx.watchdog.schedule(&lock, now);
+                }
+            }
+            Request::Retain(lock) => self.cx.holds.retain(lock, now),
             Request::Mark(claim, ttl_ms) => {
                 for link in self.cx.links.iter_mut() {
                     let claim = Arc::clone(&claim);

@@ -58,7 +58,7 @@ impl Fixture {
         let settings = Settings {
             fence_jump: true,
             keeps_ledger: true,
-            is_observer: false,
+            is_external: false,
             is_max_ttl_stated: true,
             quorum_config: QuorumConfig {
                 masters,

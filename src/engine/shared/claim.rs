@@ -19,6 +19,8 @@ pub(crate) struct Claim {
     pub(in crate::engine) written: AtomicMembers,
     /// Masters whose ledger may have entries for it.
     pub(in crate::engine) listed: AtomicMembers,
+    /// Set for an external lock that no ledger may list.
+    pub(in crate::engine) is_unlisted: AtomicBool,
     /// Masters that confirmed having the keys.
     pub(in crate::engine) granted: AtomicMembers,
     /// Masters that have shown these keys on their current socket and since the latest extension
@@ -97,6 +99,7 @@ impl Claim {
             primitive,
             written: AtomicMembers::default(),
             listed: AtomicMembers::default(),
+            is_unlisted: AtomicBool::new(false),
             granted: AtomicMembers::default(),
             current: AtomicMembers::default(),
             catching_up: AtomicMembers::default(),

@@ -1,8 +1,8 @@
 //! The channel from callers to the engine thread. Messages are handled in the order of sending.
 
 use super::{
-    Claim, Clearance, Core, Diagnosis, Extend, Extended, LockState, Mailbox, PendingCleanup,
-    Request, Sighting,
+    Claim, Confirmation, Core, Diagnosis, Extend, Extended, LockState, Mailbox, PendingCleanup,
+    Request,
 };
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
@@ -105,7 +105,9 @@ queries! {
     ReadPeriod = read_period(key: Key) -> Vec<StoredPeriod>;
     /// Deletes the records that were `read`, or else writes them back.
     DeletePeriod = delete_period(key: Key, read: Vec<StoredPeriod>) -> Vec<Answer>;
-    Clear = clearance(question: Box<(Sighting, Option<Clearance>)>) -> Clearance;
+    ConfirmExternal = confirm_external(lock: Arc<LockState>, token: Vec<u8>) -> Confirmation;
+    FollowExternal = follow_external(lock: Arc<LockState>) -> Result<(), Fault>;
+    UnlistExternal = unlist_external(lock: Arc<LockState>) -> Result<(), Fault>;
     Diagnose = diagnose(policy: RestartPolicy) -> Vec<Diagnosis>;
     Admit = admit(masters: Members) -> Vec<Answer>;
     SetMaxTtl = set_max_ttl(ttl: Duration) -> Vec<Answer>;

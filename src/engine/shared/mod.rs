@@ -2,8 +2,8 @@
 
 mod advisory;
 mod claim;
-mod clearance;
 mod core;
+pub(super) mod external;
 #[cfg(feature = "testing")]
 mod held_locks;
 mod late_records;
@@ -20,8 +20,7 @@ pub(super) use self::core::NOMINAL_TTL;
 pub(super) use advisory::Advisory;
 pub use advisory::DisabledFeature;
 pub(super) use claim::Claim;
-pub use clearance::Clearance;
-pub(crate) use clearance::Sighting;
+pub use external::{Confirmation, Recollection, Ruling};
 pub(super) use lock_state::LockFactory;
 pub(crate) use lock_state::LockState;
 pub(crate) use mailbox::Mailbox;

@@ -22,8 +22,8 @@ pub(crate) struct Settings {
     pub(crate) fence_jump: bool,
     /// Whether locks are entered in the ledger of a master that can evict.
     pub(crate) keeps_ledger: bool,
-    /// Whether the handle only judges locks that are set through another connection.
-    pub(crate) is_observer: bool,
+    /// Whether the handle serves [external locks](super::external).
+    pub(crate) is_external: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) wake_ups: bool,
     /// Whether waiters queue on a master.

@@ -5,7 +5,7 @@ use crate::answer::Answer;
 use crate::engine::client::{
     Client, Command, Counters, Encoded, Link, Links, Replay, ReplyTo, Status, Voter,
 };
-use crate::engine::shared::{Acquire, Claim, Core, LockState, until};
+use crate::engine::shared::{Acquire, Claim, Core, LockState, Request, until};
 use crate::master::{
     Connected, DeleteCommand, Endpoint, Fault, FaultKind, Floors, Group, NotifyMode,
 };
@@ -137,6 +137,11 @@ impl TaskContext {
     pub(super) fn handle_verdicts(&self, voters: Vec<Voter>, idle: bool, in_roll_call: bool) {
         self.client()
             .handle_verdicts(voters, idle, in_roll_call, clock::now());
+    }
+
+    pub(super) fn track(&self, lock: Arc<LockState>) {
+        self.client()
+            .handle_request(Request::Track(lock), clock::now());
     }
 
     pub(super) fn handle_close(&self) {

@@ -60,8 +60,10 @@ pub(super) async fn negotiate(
         }
     };
 
+    // An external lock does without the ledger, and then gets no TTL that its caller has not chosen.
+    let is_required = eviction.is_certain() && !engine.core.settings.is_external;
     match tried {
-        Err(fault) if fault.kind() == FaultKind::NoPermission && eviction.is_certain() => {
+        Err(fault) if fault.kind() == FaultKind::NoPermission && is_required => {
             let remedies = format!(
                 "it can evict held locks, so it needs maxmemory-policy noeviction, or an ACL with {LEDGER_ACL}"
             );

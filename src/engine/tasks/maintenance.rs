@@ -36,7 +36,7 @@ impl Maintenance {
         };
         let results = join_all(masters.clone().map(read)).await;
 
-        let mut state = State::new(editor.with_policy(policy));
+        let mut state = State::new(editor.with_policy(policy), false);
         masters.for_each(|master| state.restart(master));
         for (master, result) in results.into_iter().enumerate() {
             if self.engine.links()[master].is_up() {

@@ -22,7 +22,8 @@ mod subscriber;
 mod supervisor;
 mod trust;
 
-pub(crate) use admission::RelayedReading;
+pub(crate) use admission::judge_relayed;
+pub use admission::{DELETABLE_SUFFIX, Relayed};
 pub(super) use context::TaskContext;
 pub(crate) use period::period_replies;
 
@@ -74,6 +75,9 @@ impl Tasks {
 
         tasks.spawn(async |tasks| tasks.admission.run_admission().await);
         tasks.spawn(async |tasks| tasks.repairs.run_repairs().await);
+        if engine.core.settings.is_external {
+            tasks.spawn(async |tasks| tasks.admission.run_renewals().await);
+        }
         for master in 0..engine.quorum_config.masters {
             let supervisor = Supervisor {
                 engine: Rc::clone(engine),
@@ -135,7 +139,9 @@ impl Tasks {
             PeriodRound(key, start, check) => period::period_round(&tasks.admission, &key, start, check),
             ReadPeriod(key) => period::read_period(&tasks.engine, &key),
             DeletePeriod(key, read) => period::delete_period(&tasks.admission, &key, read),
-            Clear(question) => tasks.admission.clearance(question.0, question.1),
+            ConfirmExternal(lock, token) => tasks.admission.confirm(lock, token),
+            FollowExternal(lock) => tasks.admission.follow(lock),
+            UnlistExternal(lock) => tasks.admission.unlist(lock),
             Diagnose(policy) => tasks.maintenance.diagnose(policy),
             Admit(masters) => tasks.maintenance.admit(masters),
             SetMaxTtl(ttl) => tasks.maintenance.set_max_ttl(ttl),

@@ -153,7 +153,7 @@ impl Authorities {
         Some(match self.is_complete {
             true => io::Error::other(format!("{INVALID_PEER}: {cause}; {skipped}")),
             // This text must avoid rustls's words, by which `Fault` would see an untrusted server or a
-            // failed login. Either would end every wait, and could change the fallback of Python's `compat`.
+            // failed login. Either would end every wait.
             false => io::Error::other(SkippedFiles(format!("{skipped}; {cause}"))),
         })
     }

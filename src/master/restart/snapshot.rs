@@ -163,9 +163,14 @@ impl Snapshot {
 
     pub(crate) fn process(&self) -> Process {
         let report = &self.report;
-        let id = self.report.replication_id.as_deref();
-        let run_id = report.run_id.unwrap_or(report.facts.run_id);
-        Process::new(run_id, id.filter(|_| report.has_lineage))
+        let id = report
+            .replication_id
+            .as_ref()
+            .filter(|_| report.has_lineage);
+        Process {
+            run_id: report.run_id.unwrap_or(report.facts.run_id),
+            lineage: id.and_then(|id| id.parse().ok()),
+        }
     }
 
     /// Whether the key holds something other than a marker.

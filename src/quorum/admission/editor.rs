@@ -168,7 +168,7 @@ impl<R: Rules> MarkerEditor<R> {
             return MarkerStatus::Own(marker);
         }
 
-        // External locks are granted during a roll call, and their clients may exit before its end.
+        // The `compat` of 0.2 grants locks during a roll call, and its clients may exit before the end.
         // So on the only master, an earlier process's roll call shows a restart as its admission would.
         match marker.state {
             MarkerState::Member => MarkerStatus::Inherited,

@@ -14,6 +14,22 @@ use std::time::Duration;
 /// The uptime has whole seconds, so a time derived from it can be this much later than the start.
 pub(crate) const UPTIME_ERROR: Duration = Duration::from_secs(2);
 
+/// A server process during one term as primary.
+#[cfg(feature = "client")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Process {
+    pub(crate) run_id: RunId,
+    /// Its replication ID, if that replaced another. Otherwise the ID also changes harmlessly.
+    pub(crate) lineage: Option<RunId>,
+}
+
+#[cfg(feature = "client")]
+impl Process {
+    pub(crate) fn continues(&self, earlier: &Self) -> bool {
+        self.run_id == earlier.run_id && self.lineage.is_none_or(|id| Some(id) == earlier.lineage)
+    }
+}
+
 /// What a server shows of its process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Identity {

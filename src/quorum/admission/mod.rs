@@ -72,8 +72,6 @@ mod rules;
 #[cfg(test)]
 mod tests;
 mod view;
-#[cfg(feature = "client")]
-mod waiver;
 mod write;
 
 #[cfg(feature = "client")]
@@ -81,15 +79,13 @@ pub(crate) use editor::GroupEvidence;
 pub use editor::{MarkerEditor, Observation};
 pub use identity::Identity;
 #[cfg(feature = "client")]
-pub(crate) use identity::UPTIME_ERROR;
+pub(crate) use identity::{Process, UPTIME_ERROR};
 pub use marker::{MARKER_KEY, Marker, MarkerError, MarkerState, Origin, RunId, ServerTime};
 #[cfg(feature = "client")]
 pub(crate) use max_ttl::TtlEvidence;
 pub use objection::Remembered;
 pub use rules::{AdmissionConfig, Full, HOLD_CHECK, ROLL_CALL, RestartPolicy, Rules};
 pub use view::{Asked, InvalidMarker, Known, MarkerStatus, Reading, View};
-#[cfg(feature = "client")]
-pub(crate) use waiver::{ErasureEvidence, Judgement, Process};
 pub use write::{Order, ServerFacts, Write};
 
 use super::{MAX_MASTERS, Members, Moment};

@@ -1,8 +1,8 @@
 //! Chosen plans and orders of events, each with what it must show.
 
-mod clearances;
 mod coincidences;
 mod exemptions;
+mod external;
 mod failovers;
 mod logins;
 mod procedures;

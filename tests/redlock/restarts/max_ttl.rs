@@ -193,12 +193,13 @@ fn a_relayed_reading_is_quarantined_for_the_longer_of_its_own_and_the_recorded_m
     let now = std::time::UNIX_EPOCH.elapsed().unwrap();
     let seconds = now.as_secs().to_string();
     let inherited = format!("member {} 0 600000", "0".repeat(40));
-    let replies = [&*info, &seconds, "0", &inherited, "", "", ""].map(Some);
+    let replies = [&*info, &seconds, "0", &inherited, "", ""].map(Some);
 
     for (own, longer) in [(1_000, 600_000), (900_000, 900_000)] {
         let builder = Redlock::builder().max_ttl(ms(own));
-        let (clearance, _) = builder.clearance(replies, ms(0), true, None).unwrap();
-        assert!(clearance.fault().is_none(), "{:?}", clearance.fault());
-        assert!(clearance.quarantine().unwrap() > ms(longer - 100_000));
+        let ruling = format!("{:?}", builder.judge(replies, None).unwrap().ruling);
+        let (_, left) = ruling.split_once("for another ").expect(&ruling);
+        let seconds: u64 = left.split_once('.').unwrap().0.parse().unwrap();
+        assert!(seconds > longer / 1_000 - 100, "{ruling}");
     }
 }

@@ -16,6 +16,7 @@ use crate::quorum::Moment;
 use crate::sys::clock;
 use futures_util::future::join_all;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How many locks are entered at once. All of them together could overflow the link's backlog.
@@ -91,7 +92,9 @@ impl AdmissionDriver {
 
         // A lost lock is entered too, since the work under it may not have stopped yet.
         let enter = async |lock: &Arc<LockState>| {
+            // An external lock can be valid for longer, and its entry is renewed.
             let left = clock::now().until(lock.valid_until());
+            let left = left.min(engine.core.settings.admission.max_ttl);
             let ttl = left.saturating_add(engine.core.settings.admission.drift.of(left));
             let command = Command::Relist {
                 claim: Arc::clone(&lock.claim),
@@ -102,6 +105,7 @@ impl AdmissionDriver {
 
         let mut holds = engine.holds();
         holds.retain(|hold| hold.claim.granted.get().contains(master));
+        holds.retain(|hold| !hold.claim.is_unlisted.load(Ordering::Relaxed));
         let mut is_complete = true;
         for page in holds.chunks(LOCKS_PER_PAGE) {
             is_complete &= !join_all(page.iter().map(enter)).await.contains(&false);

@@ -330,12 +330,7 @@ impl AdmissionDriver {
         let plain = replies.pop_if(|_| statistics);
 
         let stored = swapped(&stored)?.1;
-        let mut report = ServerReport::parse(&replies)?;
-        // Without `INFO`, external locks ignore the marker, so their observer keeps none.
-        if self.state.borrow().is_observer {
-            report = report.complete()?;
-        }
-
+        let report = ServerReport::parse(&replies)?;
         let mut snapshot = Snapshot::new(report, keys, stored, group.can_fail_over());
         snapshot.has_blank_marker = plain.as_ref().and_then(parse::bytes) == Some(b"");
         self.with_script(master, snapshot).await

@@ -9,7 +9,7 @@
 
 mod causes;
 mod checks;
-mod clearance;
+mod external;
 mod first_use;
 mod holds;
 mod ledger;
@@ -19,12 +19,14 @@ mod relayed;
 mod script;
 mod state;
 
-pub(crate) use relayed::RelayedReading;
+pub use external::DELETABLE_SUFFIX;
+pub use relayed::Relayed;
+pub(crate) use relayed::judge_relayed;
 pub(super) use state::State;
 
 use super::TaskContext;
 use crate::engine::client::{Link, Voter};
-use crate::engine::shared::{Clearance, until};
+use crate::engine::shared::until;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{AdmissionCheck, Fault, FaultKind, LEDGER_KEY};
 use crate::quorum::{Marker, MarkerState, Moment, Order, RestartPolicy, Write};
@@ -36,7 +38,7 @@ use redis::Value;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::Notify;
 
 pub(crate) struct AdmissionDriver {
     pub(super) engine: Rc<TaskContext>,
@@ -50,14 +52,12 @@ pub(crate) struct AdmissionDriver {
     wake: Notify,
     /// For each master, notified when a request has seen a replication link that is not recorded.
     pub(super) new_links: Vec<Arc<Notify>>,
-    /// Locked while the next is determined, so that a burst of callers shares one reading.
-    latest_clearance: Mutex<Option<Clearance>>,
 }
 
 impl AdmissionDriver {
     pub(super) fn new(engine: &Rc<TaskContext>) -> Self {
-        let mut state = State::new(engine.core.settings.markers);
-        state.is_observer = engine.core.settings.is_observer;
+        let settings = &engine.core.settings;
+        let state = State::new(settings.markers, settings.is_external);
 
         let driver = Self {
             engine: Rc::clone(engine),
@@ -66,7 +66,6 @@ impl AdmissionDriver {
             idle: Cell::new(true),
             is_stopping: Cell::new(false),
             wake: Notify::new(),
-            latest_clearance: Mutex::default(),
             new_links: engine.endpoints.iter().map(|_| Arc::default()).collect(),
         };
         driver.publish();
@@ -110,7 +109,10 @@ impl AdmissionDriver {
         let snapshot = state.snapshot(master)?;
         let (mut marker, links) = snapshot.expectations();
 
-        let may_fail_over = self.engine.core.settings.watchful
+        // The handle of an external lock sets no key, so no `READONLY` tells it of a demotion.
+        let settings = &self.engine.core.settings;
+        let may_fail_over = settings.watchful
+            || settings.is_external && !self.engine.links()[master].may_be_proxy
             || self.engine.group(master).can_fail_over()
             || snapshot.report.replicated;
         marker.replication_id.take_if(|_| !may_fail_over);
@@ -312,7 +314,6 @@ impl AdmissionDriver {
         if self.write_marker(master, &old, &new).await? {
             self.report_roll_call(master, &new);
             self.record_cause(master, &new).await;
-            self.record_erasure(&new).await;
             if is_first || self.inherits_mark(master, &old).await {
                 self.mark_as_new(master, &old, &new).await;
             }

@@ -8,8 +8,8 @@ use crate::master::restart::repair::admission_of;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, QuarantineCause};
 use crate::quorum::{
-    Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Order, Origin, Remembered,
-    RestartPolicy, Verdict, Write,
+    Admission, InvalidMarker, Known, MarkerEditor, Moment, Observation, Order, Origin, Process,
+    Remembered, RestartPolicy, Verdict, Write,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -31,10 +31,8 @@ pub(in crate::engine::tasks) struct State {
     /// Unlike the rest, these two outlive connections.
     pub(super) remembered: Vec<Remembered>,
     pub(super) known_ids: Vec<KnownIds>,
-    /// Whether the handle judges external locks, which a forbidden reading does not stop.
-    pub(super) is_observer: bool,
-    /// The marker of an unfinished roll call, during which external locks were cleared.
-    pub(super) cleared_roll_call: Option<Marker>,
+    /// Whether it is for external locks, which a forbidden reading does not stop.
+    is_external: bool,
 }
 
 /// What a handle asks a master for, to find out whether it is still there.
@@ -42,6 +40,8 @@ pub(in crate::engine::tasks) struct State {
 pub(super) struct KnownIds {
     /// The hash of a script that the process of the remembered membership has loaded.
     pub(super) script: Option<Vec<u8>>,
+    /// That process, as `INFO` has described it.
+    pub(super) process: Option<Process>,
     /// The ID of a ledger that lists all of the handle's locks, for as long as the master has it.
     pub(super) listed_in: Option<String>,
 }
@@ -60,7 +60,7 @@ pub(super) struct Master {
 }
 
 impl State {
-    pub(in crate::engine::tasks) fn new(editor: MarkerEditor) -> Self {
+    pub(in crate::engine::tasks) fn new(editor: MarkerEditor, is_external: bool) -> Self {
         let config = editor.config();
         Self {
             machine: Admission::new(config),
@@ -68,8 +68,7 @@ impl State {
             masters: vec![Master::default(); config.masters],
             remembered: vec![Remembered::default(); config.masters],
             known_ids: vec![KnownIds::default(); config.masters],
-            is_observer: false,
-            cleared_roll_call: None,
+            is_external,
         }
     }
 
@@ -85,15 +84,24 @@ impl State {
         }
     }
 
+    /// Replication makes a client object to any flush, since it may have been a failover. The
+    /// servers of external locks are often flushed caches, so there the known process rules that out.
+    fn observe(&self, master: usize, snapshot: &Snapshot) -> Observation {
+        let known = self.known_ids[master].process.filter(|_| self.is_external);
+        let mut seen = snapshot.observation();
+        seen.replicated &= !known.is_some_and(|known| snapshot.process().continues(&known));
+        seen
+    }
+
     /// Reports a reading to the machine.
     fn handle_snapshot(&mut self, master: usize, snapshot: &Snapshot, now: Moment) {
-        self.follow_roll_call(snapshot);
-        let mut seen = snapshot.observation();
+        let mut seen = self.observe(master, snapshot);
         seen.ledger_age = self.masters[master].ledger.as_ref().map(|it| it.age(now));
 
         let remembered = &mut self.remembered[master];
         if self.editor.membership(&seen, remembered, now).is_some() {
             self.known_ids[master].script = snapshot.script.loaded.clone();
+            self.known_ids[master].process = Some(snapshot.process());
         }
         let reading = self.editor.read(&seen, remembered, now);
         self.machine.handle_answer(master, &reading);
@@ -166,7 +174,9 @@ impl State {
 
         let others = (0..self.masters.len()).filter(|other| *other != master);
         let others = others.filter_map(|other| self.snapshot(other).map(Snapshot::observation));
-        let seen = self.editor.corroborate(snapshot.observation(), others);
+        let seen = self
+            .editor
+            .corroborate(self.observe(master, snapshot), others);
         let now = clock::now();
         let marker = (self.editor).edit(master, order, &seen, &self.remembered, now)?;
 
@@ -230,9 +240,9 @@ impl State {
         result: Result<Snapshot, Fault>,
         now: Moment,
     ) {
-        // An observer's caller is not refused, and so needs no remedy.
+        // An external lock is not refused, and so needs no remedy.
         let is_forbidden = |fault: &Fault| fault.is_unsupported() && !fault.forbids_lineage();
-        let result = result.map_err(|fault| match is_forbidden(&fault) && !self.is_observer {
+        let result = result.map_err(|fault| match is_forbidden(&fault) && !self.is_external {
             true => fault.of_marker(),
             false => fault,
         });
@@ -252,17 +262,14 @@ impl State {
             Err(_) => self.give_up(master),
         }
 
-        let takes_no_lock =
-            self.is_observer || self.editor.config().policy == RestartPolicy::ReadOnly;
+        let stops_no_lock =
+            self.is_external || self.editor.config().policy == RestartPolicy::ReadOnly;
         self.masters[master].latest = Some(result);
         self.masters[master].retry = match self.machine.view(master).known {
             Known::Away => Some(now.plus(RETRY_AFTER)),
-            Known::Unreadable if takes_no_lock => Some(now.plus(FORBIDDEN_RETRY_AFTER)),
+            Known::Unreadable if stops_no_lock => Some(now.plus(FORBIDDEN_RETRY_AFTER)),
             Known::BadMarker(_) | Known::Unreadable => Some(now.plus(INVALID_RETRY_AFTER)),
-            // An external lock takes a new reading for each judgement.
-            _ if self.forbids_lineage(master) && !self.is_observer => {
-                Some(now.plus(INVALID_RETRY_AFTER))
-            }
+            _ if self.forbids_lineage(master) => Some(now.plus(INVALID_RETRY_AFTER)),
             _ => None,
         };
     }

@@ -108,7 +108,7 @@ fn a_declaration_that_a_master_is_new_changes_nothing_but_its_first_claim() {
     }
 }
 
-/// External locks are granted during that roll call, so the restart may have lost some.
+/// The `compat` of 0.2 grants locks during that roll call, so the restart may have lost some.
 #[test]
 fn the_roll_call_of_the_only_masters_previous_process_shows_a_restart() {
     let stored = Marker {

@@ -32,7 +32,7 @@ class Settings:
     connect_timeout: timedelta | None = None
     max_pause: timedelta | None = None
     keeps_ledger: bool = True
-    is_observer: bool = False
+    is_external: bool = False
     authorities: str | None = None
     identity: tuple[str, str] | None = None
     connection_limit: int | None = None

@@ -50,7 +50,7 @@ class Lock(BaseLock, redis.lock.Lock):
     lua_release = None
 
     def __enter__(self) -> Self:
-        if _run(self._enter_tethered()) if self._needs_tether() else self.acquire():
+        if _run(self._enter()):
             return self
         raise self._error(LockError, _NOT_ACQUIRED)
 
@@ -146,7 +146,7 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
     lua_release = None
 
     async def __aenter__(self) -> Self:
-        if await (self._enter_tethered() if self._needs_tether() else self.acquire()):
+        if await self._enter():
             return self
         raise self._error(LockError, _NOT_ACQUIRED)
 

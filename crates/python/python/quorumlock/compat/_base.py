@@ -27,6 +27,7 @@ from .._client._redlock import Redlock
 from .._diagnostics._monitor import Polling
 from .._errors import InvalidArgument, LockLost, NoQuorum, NotALock, Unavailable
 from .._locks._held import Held
+from .._native import ExternalLock
 from .._options import _arguments
 from .._options._request import LockOptions, Request
 from .._runtime import _clock
@@ -40,8 +41,12 @@ _log = logging.getLogger("quorumlock")
 
 class _State:
     token: bytes | None = None
+    # Set if the library holds or extends the lock.
     held: Held | None = None
-    # The process that acquired.
+    # What the library knows of a lock on a plain client.
+    external: ExternalLock | None = None
+    # The token that this object was granted, and in which process. Users may assign `token`.
+    granted: bytes | None = None
     pid: int | None = None
     expires: float
 
@@ -123,10 +128,10 @@ class BaseLock(_PlainLock):
         """Whether the library may come to hold the lock."""
         return self.timeout is None or self._redlock is not None
 
-    async def _enter_tethered(self) -> bool:
+    async def _enter(self) -> bool:
         outer = _entering.get()
         try:
-            _entering.set(_statement.starting_weakly(self))
+            _entering.set((self, _statement.starting_weakly(self)))
             return bool(await self._reply(self.acquire()))  # type: ignore[attr-defined]
         finally:
             _entering.set(outer)
@@ -157,7 +162,7 @@ class BaseLock(_PlainLock):
             with Polling() as polling:
                 via = self._redlock._connection
                 return await self._acquire_on_masters(via, sleep, limit, token, polling)
-        if server and not server.falls_back():
+        if server:
             return await self._acquire_on_server(server, sleep, limit, token)
         options = {} if sleep is None else {"sleep": sleep}
         call = self._replaced.acquire(
@@ -185,7 +190,7 @@ class BaseLock(_PlainLock):
             request = Request(self._key, LockOptions(ttl=ttl, wait=wait, watchdog=not ttl))
             try:
                 with self._redis_errors():
-                    await self._hold(via, via.acquire(request), request)
+                    await self._acquire_held(via, request)
                 break
             except Unavailable:
                 return False
@@ -198,6 +203,14 @@ class BaseLock(_PlainLock):
         self.local.expires = _clock.monotonic() + (ttl or 0)
         return True
 
+    async def _acquire_held(self, via: Connection, request: Request) -> None:
+        acquisition = via.acquire(request)
+        try:
+            self._hold(via, await self._finish(via, acquisition, request), request)
+        except BaseException:
+            acquisition.abandon()
+            raise
+
     async def _release(self) -> None:
         if (token := self.local.token) is None:
             await self._reply(self._replaced.release(self))  # It raises, with its version's text.
@@ -209,11 +222,10 @@ class BaseLock(_PlainLock):
         self._forget(token)
 
     async def _release_token(self, expected: Any) -> None:
-        held = self.local.held
         if self._redlock:
             await self._release_on_masters(self._redlock, _arguments.name("the token", expected))
-        elif held and held.token.encode() == self._encode(expected):
-            await self._release_watched(held, expected)
+        elif self._server:
+            await self._release_on_server(self._server, expected)
         else:
             await self._reply(self._replaced.do_release(self, expected))
 
@@ -229,6 +241,7 @@ class BaseLock(_PlainLock):
     async def _extend(self, additional_time: float, replace_ttl: bool, verb: str) -> None:
         if not self._redlock:
             await self._reply(self._replaced.extend(self, additional_time, replace_ttl))
+            await self._follow_extension()
             return
         if "lua_extend" in vars(self):
             raise self._error(LockError, "lua_extend is fixed on a Redlock and with replicas")
@@ -250,6 +263,7 @@ class BaseLock(_PlainLock):
             await self._extend(self.timeout or 0, replace_ttl=True, verb="reacquire")
         else:
             await self._reply(self._replaced.reacquire(self))
+            await self._follow_extension()
 
     async def _locked(self) -> bool:
         if self._redlock:
@@ -269,7 +283,7 @@ class BaseLock(_PlainLock):
     def _forget(self, token: bytes) -> None:
         # Without `thread_local`, the next holder may have stored its own token already.
         if self.local.token == token:
-            self.local.token = self.local.held = None
+            self.local.token = self.local.held = self.local.external = None
 
     @contextlib.contextmanager
     def _redis_errors(self, verb: str = "use") -> Iterator[None]:

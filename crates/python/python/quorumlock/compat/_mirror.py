@@ -1,7 +1,4 @@
-"""Finds the native clients for the servers and the database of a redis-py client.
-
-They have two roles: the *observer* watches for restarts, and the *worker* waits and extends. It
-counts as a failure if either reaches another server or database than the redis-py client does.
+"""Builds a `Redlock` for the servers and the database of a redis-py client.
 
 Each has a thread and sockets. So for each database only the latest one of a role is kept, and one
 with an earlier password ends with its last lock.
@@ -37,9 +34,9 @@ _MAX_PAUSE = timedelta(seconds=0.1)
 _MAX_CLUSTER_NODES = 9
 # The most clients of a role to keep. Each hash tag needs its own, and tags may be per lock.
 _MAX_KEPT = 32
-# The only role that keeps the ledger. Other libraries release with a bare DEL, which would leave an
-# entry. But these keys have an expiry where redis-py's have none, and so can be evicted.
-_LISTED = "group without a timeout"
+# The roles: for a plain client, and for one with `replicas`. Other libraries release with a bare
+# DEL, which would leave an entry in the ledger. So the last role does not keep it.
+_SINGLE, _LISTED_GROUP, _UNLISTED_GROUP = "single", "listed group", "unlisted group"
 
 # By the modules that define them, since tests replace `redis.Redis` with a mock.
 SYNCHRONOUS = (redis.client.Redis, redis.cluster.RedisCluster)
@@ -96,20 +93,15 @@ def discard(connection: Connection) -> None:
                 kept.pop(place, None)
 
 
-def timeout_of(client: Any) -> float:
-    """Returns how long the native clients wait for a reply."""
-    timeout: float = client.get_connection_kwargs().get("socket_timeout") or _MAX_TIMEOUT
-    return min(timeout, _MAX_TIMEOUT)
-
-
-def single_for(role: str, client: Any, shard: str = "", **settings: Any) -> Connection:
+def single_for(client: Any, **settings: Any) -> Connection:
     try:
         options = _options(client)
     except _UnsupportedError as cause:  # The client was changed after its first lock.
         raise ConfigurationError(f"only redis-py supports {cause}") from None
-    settings |= {"timeout": timeout_of(client), **_settings(options)}
+    timeout = min(options.get("socket_timeout", _MAX_TIMEOUT), _MAX_TIMEOUT)
+    settings |= {"timeout": timeout, **_settings(options)}
     # No prefix, because the key must be the one that redis-py would use.
-    via = _shared(role, _server_url(options, {}), b"", settings, shard)._connection
+    via = _shared(_SINGLE, _server_url(options, {}), b"", settings)._connection
     via.health.stop_probing()  # An ACL may deny a probe's keys, and redis-py reports failures.
     return via
 
@@ -129,7 +121,8 @@ def group_for(client: Any, key: bytes, replicas: int, *, has_timeout: bool) -> R
         raise ConfigurationError(
             f"replicas cannot be used with {cause}; give the lock a Redlock instead of the client"
         ) from None
-    return _shared("group" if has_timeout else _LISTED, url, prefix, _settings(options))
+    role = _UNLISTED_GROUP if has_timeout else _LISTED_GROUP
+    return _shared(role, url, prefix, _settings(options))
 
 
 @functools.cache
@@ -138,23 +131,23 @@ def warn_of_fallback(cause: str) -> None:
 
 
 _live = weakref.WeakValueDictionary[tuple[Any, ...], Redlock]()
-# For each role, the client of each database, prefix and shard, from the least recently used.
+# For each role, the client of each database and prefix, from the least recently used.
 _kept: dict[str, dict[object, Redlock]] = {}
 
 
-def _shared(role: str, url: str, prefix: bytes, settings: Options, shard: str = "") -> Redlock:
-    identity = (role, url, prefix, shard, *settings.items())
+def _shared(role: str, url: str, prefix: bytes, settings: Options) -> Redlock:
+    identity = (role, url, prefix, *settings.items())
     if (redlock := _live.get(identity)) is None:
         redlock = Redlock(url, prefix=prefix, **settings)
         resolved = dataclasses.replace(
             redlock._connection.settings,
             max_pause=_MAX_PAUSE,
-            keeps_ledger=role == _LISTED,
-            is_observer=role == "observer",
+            keeps_ledger=role != _UNLISTED_GROUP,
+            is_external=role == _SINGLE,
         )
         redlock._connection = Connection(resolved)
         redlock = _live.setdefault(identity, redlock)
-    kept, place = _kept.setdefault(role, {}), (without_login(url), prefix, shard)
+    kept, place = _kept.setdefault(role, {}), (without_login(url), prefix)
     kept.pop(place, None)
     kept[place] = redlock
     for oldest in list(kept)[:-_MAX_KEPT]:

@@ -1,71 +1,61 @@
-"""The lock on a plain redis-py client.
+"""The lock on a plain redis-py client: waiting for it, holding it and releasing it.
 
-Every grant, extension and release goes through that client, so retries, key prefixes and errors are
-redis-py's. The library only adds to that: it judges restarts, waits in a busy lock's queue, and
-extends a lock without a timeout. Where the last two fail, the lock carries on as redis-py's would.
+Every grant, extension and release goes through that client. The library adds the queue, the
+watchdog, the ledger and an objection to flushes. Where it fails, the lock does without those.
+
+The ledger lists a lock only if its end belongs to this process: in a `with` block, or under the
+watchdog. Any other may be released elsewhere with a bare DEL, which would leave its entry. Outside
+a block, the token also tells rivals to ignore the entry until the server has evicted something.
 """
 
 import contextlib
-import logging
 import math
 import os
 import time
 import weakref
 from contextvars import ContextVar
-from types import FunctionType
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
-from urllib.parse import unquote_to_bytes
+from typing import Any, TypeVar
 
 import redis as redis_py
 from redis.exceptions import LockError, LockNotOwnedError, NoPermissionError, ResponseError
 
 from .._backend._connection import Connection
-from .._diagnostics._monitor import Polling, Watch, monitor
-from .._errors import Error, LockLost, NoQuorum
+from .._diagnostics._monitor import Polling, Watch, log, monitor
+from .._errors import Error, NoQuorum
 from .._locks._held import Held
-from .._native import Acquisition, Guard
+from .._native import DELETABLE_SUFFIX, Acquisition, ExternalLock, Guard
 from .._options._request import LockOptions, Request
-from .._runtime import _clock
 from .._stack import _statement
-from . import _mirror, _script
-from ._judge import Judge
-from ._server import Attempt, Server, Verdict
+from . import _try
+from ._server import Ruling, Server
+from ._try import Attempt, Tries
 
 T = TypeVar("T")
 
-_log = logging.getLogger("quorumlock")
-# Carries the `with` statement through `acquire`, which subclasses override.
-_entering: ContextVar[weakref.ref[_statement.Statement] | None] = ContextVar(
-    "quorumlock.entering", default=None
+# Carries a lock and its `with` statement through `acquire`, which subclasses override.
+_entering: ContextVar[tuple[object, weakref.ref[_statement.Statement] | None]] = ContextVar(
+    "quorumlock.entering", default=(None, None)
 )
-_attempt: ContextVar[Attempt | None] = ContextVar("quorumlock.attempt", default=None)
 
-_UUID_FIXED_BITS, _UUID_VERSION_4 = 0xF000_C000 << 48, 0x4000_8000 << 48
 # Shorter TTLs could run out while the library acquires, so they are set afterwards.
 _MIN_TTL = 1
-# How often to try during a quarantine, which an operator can end early.
-_QUARANTINE_POLL_SECONDS = 0.1
-# How long a reading of the eviction policy is relied on.
-_POLICY_SECONDS = 10
-# A judgement may itself change the marker, and so may other clients.
-_MAX_JUDGEMENTS = 8
+# How often to try during a quarantine without the queue. An operator can end it early.
+_QUARANTINE_POLL_SECONDS = 0.25
+# By how much roll calls may prolong a wait, as for a `Redlock`.
+_ROLL_CALL_SECONDS = 6
 
 
-class _PlainLock(Judge):
+class _PlainLock(Tries):
     """The base of `BaseLock`, which sets these attributes."""
 
-    # The redis-py class that the subclass replaces.
-    _replaced: ClassVar[Any]
     _server: Server | None
-    timeout: float | None
     sleep: float
     local: Any
 
-    if TYPE_CHECKING:
-
-        def do_acquire(self, token: Any) -> Any: ...
-
     async def _finish(self, via: Connection, acquisition: Acquisition[T], request: Request) -> T:
+        raise NotImplementedError
+
+    async def _pause(self, seconds: float) -> None:
         raise NotImplementedError
 
     async def _poll(self, sleep: float | None, deadline: float | None, polling: Polling) -> bool:
@@ -80,277 +70,169 @@ class _PlainLock(Judge):
     async def _acquire_on_server(
         self, server: Server, sleep: float | None, limit: float | None, given: Any
     ) -> bool:
-        has_started_observer = self._is_sure_to_run_script() and server.start_observer(self.redis)
+        deadline = math.inf if limit is None else time.monotonic() + limit
+        attempt = self._attempt_for(server, given, yields=limit != 0)
+        outer = _try.current.get()
         try:
-            return await self._acquire_within(server, sleep, limit, given)
-        finally:
-            if has_started_observer:
-                server.discard_unused_observer()
-
-    def _is_sure_to_run_script(self) -> bool:
-        """A subclass's `do_acquire` may set the key itself, and then needs no native client."""
-        return _module_of(getattr(self.do_acquire, "__func__", None)) == __package__
-
-    async def _acquire_within(
-        self, server: Server, sleep: float | None, limit: float | None, given: Any
-    ) -> bool:
-        token = _new_token() if given is None else self._encode(given)
-        deadline = None if limit is None else time.monotonic() + limit
-        wants_watchdog = self.timeout is None and _is_watchable(token) and not server.lacks_tls()
-        if wants_watchdog and not await self._evicts_expiring_keys(server):
-            if self._is_sure_to_run_script():
-                server.start_worker(self.redis)
-            attempt = Attempt(self, server, server.watched_ms, "k")
-        else:
-            attempt = Attempt(self, server, int(self.timeout * 1000) if self.timeout else None, "")
-        if limit != 0:
-            attempt.flags += "wq"
-        if given is None:
-            attempt.flags += "u"
-        outer = _attempt.get()
-        try:
-            _attempt.set(attempt)
-            if not await self._try(attempt, token):
+            _try.current.set(attempt)
+            if (ruling := await self._try(attempt)).kind != "granted":
                 with Polling() as polling:
-                    if not await self._keep_trying(attempt, token, sleep, deadline, polling):
+                    if not await self._keep_trying(attempt, ruling, sleep, deadline, polling):
                         return False
-            self.local.token, self.local.pid = token, os.getpid()
+            self._keep(attempt)
             return True
         except BaseException as error:
+            if attempt.external:
+                attempt.external.unlist(False)
+                attempt.external.end()
             # The caller's token may also be that of the present holder.
-            if attempt.is_pending and given is None and not isinstance(error, ResponseError):
-                self._roll_back(server, attempt.key or self.name, token)
+            is_refused = isinstance(error, ResponseError | redis_py.AuthenticationError)
+            if attempt.is_pending and attempt.is_unique and not is_refused:
+                for token in {attempt.token, attempt.claim or attempt.token}:
+                    self._roll_back(server, attempt.key or self.name, token)
             raise
         finally:
-            if _attempt.get() is attempt:  # The collector closes a coroutine in any context.
-                _attempt.set(outer)
+            if _try.current.get() is attempt:  # The collector closes a coroutine in any context.
+                _try.current.set(outer)
 
-    async def _evicts_expiring_keys(self, server: Server) -> bool:
-        """Whether a watchdog's expiry may expose a key to an eviction that spares redis-py's."""
-        history = server.history
-        if (now := _clock.monotonic()) < history.policy_due_at:
-            return history.evicts_expiring_keys
+    def _attempt_for(self, server: Server, given: Any, *, yields: bool) -> Attempt:
+        is_unique = given is None
+        token = _try.new_token() if is_unique else self._encode(given)
+        is_watched = self.timeout is None and _is_watchable(token)
+        if is_watched:
+            milliseconds: int | None = server.watched_ms
+        else:
+            milliseconds = int(self.timeout * 1000) if self.timeout else None
 
-        try:
-            memory = dict(await self._reply(self.redis.info("memory")))
-            is_server = "used_memory" in memory
-        except ResponseError as error:  # A proxy may not know the command.
-            memory, is_server = {}, isinstance(error, NoPermissionError)
+        is_in_block = _entering.get()[0] is self
+        is_listed = is_unique and (is_watched or is_in_block)
+        if is_listed and not is_in_block:
+            token = token[: -len(DELETABLE_SUFFIX)] + DELETABLE_SUFFIX.encode()
 
-        # A managed service that hides its policy has a volatile one by default.
-        policy = str(memory.get("maxmemory_policy", ""))
-        is_volatile = policy.startswith("volatile-") or (is_server and not policy)
-        history.evicts_expiring_keys = is_volatile and memory.get("maxmemory") != 0
-        # Asking again for a hidden policy would fill the ACL's log.
-        history.policy_due_at = now + _POLICY_SECONDS if policy else math.inf
-
-        if history.evicts_expiring_keys:
-            server.warn_once(
-                "%s %s, so it may evict keys that expire; a lock without a timeout therefore has"
-                " no watchdog and never expires, as in redis-py",
-                f"has the policy {policy}" if policy else "does not report its eviction policy",
-            )
-        return history.evicts_expiring_keys
+        options = milliseconds, is_watched, is_listed, yields
+        return Attempt(self, server, token, token, is_unique, *options)
 
     async def _keep_trying(
         self,
         attempt: Attempt,
-        token: bytes,
+        ruling: Ruling,
         sleep: float | None,
-        deadline: float | None,
+        deadline: float,
         polling: Polling,
     ) -> bool:
         """Every wait is followed by a try through the client, which has the last word."""
-        may_wait, has_waited, has_warned = "w" in attempt.flags, False, False
-        attempt.flags = attempt.flags.replace("q", "")
-        while True:
-            left = math.inf if deadline is None else max(0, deadline - time.monotonic())
-            key, claim = attempt.key, b""
-            if refusal := attempt.refusal:
-                if not left:
-                    raise redis_py.ConnectionError(refusal)
+        may_wait, may_queue, has_queued, has_warned = attempt.yields, True, False, False
+        attempt.yields, roll_calls = False, 0.0
+        while ruling.kind != "granted":
+            left, claim = max(0, deadline - time.monotonic()) if may_wait else 0, None
+            key = attempt.key if may_queue and not attempt.server.is_misdirected else None
+
+            if ruling.kind == "roll call" and roll_calls + ruling.seconds < _ROLL_CALL_SECONDS:
+                pause = max(ruling.seconds, 0.01)
+                roll_calls, deadline = roll_calls + pause, deadline + pause
+                await self._pause(pause)
+            elif ruling.kind != "busy" and not left:
+                raise redis_py.ConnectionError(f"{attempt.server.address}: {ruling.reason}")
+            elif key and may_wait and not has_queued:
+                polling.suspend()  # The library's wait has its own report.
+                (claim, may_queue), has_queued = await self._claim(attempt, key, left), True
+            elif ruling.kind != "busy":
                 if not has_warned:
                     has_warned = True
-                    _log.warning("waiting for %r: %s", self.name, refusal)
+                    log.warning("waiting for %r: %s", self.name, ruling.reason)
                 await self._pause(min(left, _QUARANTINE_POLL_SECONDS))
-            elif key and may_wait and not has_waited and attempt.server.has_queue():
-                polling.suspend()  # The library's wait has its own report.
-                claim, has_waited = await self._claim(attempt, left), True
             elif may_wait and await self._poll(sleep, deadline, polling):
-                has_waited = False
+                has_queued = False
             else:
                 return False
-            acquired, attempt.claim = False, claim
-            try:
-                if acquired := await self._try(attempt, token):
-                    return True
-            finally:
-                if claim and not acquired:
-                    self._roll_back(attempt.server, key, claim)
 
-    async def _claim(self, attempt: Attempt, limit: float) -> bytes:
-        """Waits in the lock's queue. Returns the library's token, if it has acquired."""
-        milliseconds = min(attempt.milliseconds or math.inf, attempt.server.watched_ms)
+            attempt.claim = claim
+            try:
+                ruling = await self._try(attempt)
+            finally:
+                if claim and attempt.claim == claim:  # The client has not found it.
+                    self._roll_back(attempt.server, key, claim)
+        return True
+
+    async def _claim(self, attempt: Attempt, key: bytes, limit: float) -> tuple[bytes | None, bool]:
+        """Waits in the queue. Returns the library's token if any, and whether to queue again."""
+        server = attempt.server
+        if not (via := server.handle(self.redis)):
+            return None, False
+
+        milliseconds = min(attempt.milliseconds or math.inf, server.watched_ms)
         ttl = milliseconds / 1000 if milliseconds >= _MIN_TTL * 1000 else None
         wait = None if limit == math.inf else limit
         try:
-            via = attempt.server.waiter(self.redis)
-            request = Request(attempt.key, LockOptions(ttl=ttl, wait=wait, watchdog=False))
-            return (await self._finish(via, via.client.claim(request), request)).encode()
+            request = Request(key, LockOptions(ttl=ttl, wait=wait, watchdog=False))
+            token = (await self._finish(via, via.client.claim(request), request)).encode()
         except Error as error:
-            attempt.server.handle_error(error)
-            if isinstance(error, NoQuorum) and attempt.server.may_reconnect("waiter"):
-                attempt.server.replace_waiter()
-            return b""
+            # The whole message may contain the lock's name.
+            server.handle_failure(via, " ".join(each.detail or "" for each in error.masters))
+            return None, not isinstance(error, NoQuorum | ValueError)
+
+        # The key keeps others out from now on, and the entry would count as a rival's.
+        try:
+            entry = via.client.external(key, token, 0, False, False)
+            await self._wait_quietly(entry.unlist(True))
+        except BaseException:
+            self._roll_back(server, key, token)
+            raise
+        return token, True
 
     def _roll_back(self, server: Server, key: Any, token: bytes) -> None:
         """Deletes in the background, so that the caller's exception need not wait."""
-        if server.lacks_tls():
-            return
         with contextlib.suppress(Error, OSError, redis_py.DataError):
-            # The observer is connected already, but a proxy has none.
-            connect = server.worker if server.history.is_proxy else server.observer
-            release = connect(self.redis).client.release(self._encode(key), token.decode())
-            monitor().when_ready(release, lambda _, error: server.handle_error(error))
+            if via := server.handle(self.redis):
+                release = via.client.release(self._encode(key), token.decode())
+                monitor().when_ready(release, lambda *_: None)
 
-    async def _try(self, attempt: Attempt, token: bytes) -> bool:
-        attempt.key, attempt.refusal, attempt.is_pending = b"", "", True
-        if not await self._reply(self.do_acquire(token)):
-            attempt.is_pending = False
-            return False
-        if "k" in attempt.flags and attempt.key:
-            return await self._start_watchdog(attempt, token)
-        self.local.held = None
-        return True
+    def _keep(self, attempt: Attempt) -> None:
+        local, external = self.local, attempt.external
+        local.held, local.external = None, external
+        if attempt.is_watched and external and attempt.via:
+            self._hold(attempt.via, external.watch(), Request(attempt.key or b"", {}))
+        local.token, local.granted, local.pid = attempt.offered, attempt.token, os.getpid()
 
-    async def _do_acquire(self, token: Any) -> bool:
-        attempt = _attempt.get()
-        if attempt is None or attempt.lock is not self:
-            return await self._set(token)
-        with contextlib.suppress(ResponseError):
-            return await self._run_script(attempt, token)
-        # A plain SET raises the server's error as redis-py does, or works where scripts do not.
-        if not await self._set(token):
-            return False
-        attempt.claim = token
-        with contextlib.suppress(ResponseError):  # The error may just have ended.
-            return await self._run_script(attempt, token)
-        _mirror.warn_of_fallback("a server that refuses scripts")
-        return True
-
-    async def _set(self, token: Any) -> bool:
-        """As redis-py's `do_acquire`, which would hide the reply from `_reply`."""
-        if not _is_stock(self._replaced.do_acquire):
-            return bool(await self._reply(self._replaced.do_acquire(self, token)))
-
-        milliseconds = int(self.timeout * 1000) if self.timeout else None
-        return bool(await self._reply(self.redis.set(self.name, token, nx=True, px=milliseconds)))
-
-    async def _run_script(self, attempt: Attempt, token: bytes) -> bool:
-        """Tries until the server is as it was judged."""
-        server = attempt.server
-        verdict = server.verdict if server.verdict.is_current() else Verdict()
-        for _ in range(_MAX_JUDGEMENTS):
-            outcome, sighting = await self._call_script(attempt, token, verdict)
-            if outcome == _script.DENIED:
-                return False
-            if outcome == _script.GRANTED:
-                if not verdict.process or verdict.process == await self._process():
-                    return True
-                sighting, attempt.claim = verdict.sighting, token
-            verdict = await self._judge(server, sighting)
-            if outcome == _script.DENIED_AND_CHANGED:
-                return False
-            if verdict.refusal:
-                break
-        attempt.refusal = verdict.refusal or f"{server.address} changes whenever it is checked"
-        if attempt.claim == token:
-            with contextlib.suppress(LockNotOwnedError, ResponseError):
-                await self._reply(self._replaced.do_release(self, token))
-        return False
-
-    async def _call_script(
-        self, attempt: Attempt, token: bytes, verdict: Verdict
-    ) -> tuple[int, str]:
-        """Returns the outcome, and the sighting if that has changed."""
-        server, flags = attempt.server, attempt.flags
-        expected = _script.NONE if verdict.refusal else verdict.sighting
-        if server.mode == "off":
-            expected = _script.ANY
-        if "k" in flags and server.may_have_shards():
-            flags += "s"
-        elif verdict.is_unwatched:
-            flags += "r"
-
-        ttl = "" if attempt.milliseconds is None else attempt.milliseconds
-        claim = [attempt.claim] if attempt.claim else []
-        arguments = 1, self.name, token, ttl, expected, flags, *claim
-        reply = await self._evaluate(_script.SHA, _script.TEXT, arguments)
-        if isinstance(reply, int):
-            return reply, ""
-
-        key, seen = (text if isinstance(text, str) else text.decode() for text in reply[1:])
-        attempt.key = unquote_to_bytes(key)
-        if "s" in flags and reply[0] == _script.GRANTED:
-            attempt.shard = server.shard_of(seen)
-        return reply[0], seen
-
-    async def _start_watchdog(self, attempt: Attempt, token: bytes) -> bool:
-        """Returns `False` if the key is gone already."""
-        server, key = attempt.server, attempt.key
-        via, failure = None, ""
-        for _ in range(2):  # After an outage, a new connection is quicker than the old one's retry.
-            if server.lacks_tls():
-                break
-            try:
-                via = server.worker(self.redis, attempt.shard, instead_of=via)
-                await self._hold(via, via.client.adopt(key, token.decode()), Request(key, {}))
-                server.handle_connected()
-                return True
-            except LockLost:
-                if self._encode(await self._reply(self.redis.get(self.name)) or "") != token:
-                    return False
-                failure = (
-                    "the native client does not find its key: the address leads to two servers,"
-                    " or the client has used SELECT instead of `db`"
-                )
-                if not server.may_reconnect("worker"):
-                    break
-            except Error as error:
-                failure = str(error)
-                server.handle_error(error)
-
-        if acquired := await self._run_script(Attempt(self, server, None, "", token), token):
-            self.local.held = None
-            if not server.lacks_tls():  # That has its own warning.
-                _log.warning(
-                    "%r never expires, as in redis-py; no watchdog: %s", self.name, failure
-                )
-        return acquired
-
-    async def _hold(
-        self, via: Connection, acquisition: Acquisition[Guard], request: Request
-    ) -> None:
-        """Waits for the acquisition and stores its lock, tied to the `with` statement if any."""
-        try:
-            guard = await self._finish(via, acquisition, request)
-            held: Held = Held(Watch(guard, request, via.health), in_block=False)
-            entering = _entering.get()
-            if entering and (statement := entering()) and statement.args[0] is self:
-                _statement.attach(statement, entering, guard.tether())
-            self.local.held, self.local.token = held, held.token.encode()
-        except BaseException:
-            acquisition.abandon()
-            raise
+    def _hold(self, via: Connection, guard: Guard, request: Request) -> None:
+        """Stores a lock that the library holds, tied to the `with` statement if any."""
+        held: Held = Held(Watch(guard, request, via.health), in_block=False)
+        lock, entering = _entering.get()
+        if lock is self and entering and (statement := entering()):
+            _statement.attach(statement, entering, guard.tether())
+        self.local.held, self.local.token = held, held.token.encode()
 
     def _is_inherited(self) -> bool:
         """Whether this is a forked child of the process that acquired through a plain client."""
         return self.local.pid not in (None, os.getpid())
 
+    async def _release_on_server(self, server: Server, expected: Any) -> None:
+        local = self.local
+        token = expected if type(expected) is bytes else self._encode(expected)
+        is_own = token == local.granted
+        if is_own and local.held and self._is_inherited():
+            raise self._error(LockNotOwnedError, "the lock belongs to the parent process")
+        if not is_own or self._is_inherited():
+            return await self._release_foreign(server, expected, token)
+
+        # The entry is removed while the client deletes the key. Nobody relies on either any more.
+        held, external = local.held, local.external
+        unlisting = external and external.unlist(False)
+        try:
+            if held:
+                await self._release_watched(held, expected)
+            else:
+                if external:
+                    external.end()
+                await self._reply(self._replaced.do_release(self, expected))
+        except LockNotOwnedError:
+            await self._wait_quietly(unlisting)
+            raise
+        if unlisting:
+            await self._wait_quietly(unlisting)
+
     async def _release_watched(self, held: Held, token: Any) -> None:
         """After a failure here, the library goes on trying."""
-        if self._is_inherited():
-            raise self._error(LockNotOwnedError, "the lock belongs to the parent process")
         try:
             held._watch.stop()
             await self._reply(self._replaced.do_release(self, token))
@@ -364,29 +246,41 @@ class _PlainLock(Judge):
         finally:
             held._guard.abandon()
 
-    def _encode(self, value: object) -> bytes:
-        source = getattr(self.redis, "connection_pool", self.redis)  # A cluster has no pool.
-        return bytes(source.get_encoder().encode(value))
+    async def _release_foreign(self, server: Server, expected: Any, token: bytes) -> None:
+        """The client goes first, since it may need the server's last free connection."""
+        refusal = None
+        try:
+            await self._reply(self._replaced.do_release(self, expected))
+        except LockNotOwnedError as error:  # An evicted lock still has its entry.
+            refusal = error
+        if external := self._foreign(server, token):
+            await self._wait_quietly(external.unlist(True))
+        if refusal:
+            raise refusal
+
+    async def _follow_extension(self) -> None:
+        """Tells the library that the client has changed the key's TTL."""
+        if not (server := self._server):
+            return
+        token = self._encode(self.local.token or b"")
+        if token == self.local.granted and not self._is_inherited():
+            following = self.local.external and self.local.external.follow()
+            if server.has_ledger:
+                await self._wait_quietly(following)
+        elif external := self._foreign(server, token):
+            await self._wait_quietly(external.follow())
+            external.end()
+
+    def _foreign(self, server: Server, token: bytes) -> ExternalLock | None:
+        """Represents a lock that another object has acquired, if the ledger may list it."""
+        if server.has_ledger is False or len(token) != 32 or token[12:13] != b"4":
+            return None
+        return server.external(self.redis, self._encode(self.name), token, 0, False, True)[1]
 
     def _error(self, kind: Any, message: str) -> LockError:
         error: LockError = kind(message)
         error.lock_name = self.name  # Before redis-py 5.1, the constructor lacks it.
         return error
-
-
-def _is_stock(method: object) -> bool:
-    """Whether it is redis-py's own."""
-    return _module_of(method) in ("redis.lock", "redis.asyncio.lock")
-
-
-def _module_of(function: object) -> str | None:
-    """Where it was written. A wrapper can imitate its `__module__`, `__class__` and equality."""
-    return function.__globals__.get("__name__") if type(function) is FunctionType else None
-
-
-def _new_token() -> bytes:
-    """Returns a version 4 UUID in hexadecimal, several times faster than the module `uuid`."""
-    return b"%032x" % (int.from_bytes(os.urandom(16)) & ~_UUID_FIXED_BITS | _UUID_VERSION_4)
 
 
 def _is_watchable(token: bytes) -> bool:

@@ -1,0 +1,151 @@
+//! The library's side of a lock that `quorumlock.compat` sets through redis-py.
+
+use crate::error::Failure;
+use crate::guard::Guard;
+use crate::hints::with_arguments;
+use crate::operation::Operation;
+use crate::process::ProcessLocal;
+use crate::settings::With;
+use pyo3::exceptions::PyRuntimeError;
+use pyo3::prelude::*;
+use quorumlock::__private::{self as library, Ruling, settings::parse_restarts};
+use quorumlock::{Builder, Error, Redlock, Restarts, any};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A firewall may have dropped the idle socket, while redis-py's works.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// What a process knows of a server.
+#[pyclass(frozen)]
+pub(crate) struct Recollection(library::Recollection);
+
+/// `quorumlock::__private::ExternalLock` documents the methods. A forked child cannot use it.
+#[pyclass(frozen)]
+pub(crate) struct ExternalLock(ProcessLocal<Arc<(library::ExternalLock, Redlock)>>);
+
+impl ExternalLock {
+    pub(crate) fn new(
+        redlock: Redlock,
+        key_and_token: (&[u8], Vec<u8>),
+        ttl: Duration,
+        is_watched: bool,
+        is_listed: bool,
+    ) -> Result<Self, Failure> {
+        let lock = library::ExternalLock::new(&redlock, key_and_token, ttl, is_watched, is_listed)?;
+        Ok(Self(ProcessLocal::new(Arc::new((lock, redlock)))))
+    }
+
+    fn shared(&self) -> PyResult<&Arc<(library::ExternalLock, Redlock)>> {
+        let inherited = || PyRuntimeError::new_err("the lock belongs to the parent process");
+        self.0.peek().ok_or_else(inherited)
+    }
+}
+
+#[pymethods]
+impl ExternalLock {
+    /// Returns the fields of a `Confirmation`, and what the handle has to tell its user.
+    fn confirm(&self, is_patient: bool) -> PyResult<Operation> {
+        let shared = Arc::clone(self.shared()?);
+        Ok(Operation::new(async move {
+            let (lock, redlock) = &*shared;
+            let found = match is_patient {
+                true => lock.confirm().await?,
+                false => briefly(lock.confirm()).await?,
+            };
+            let recollection = found.recollection.map(Recollection);
+            let notices = Vec::from_iter(redlock.take_notices().iter().map(with_arguments));
+            Ok((
+                fields(&found.ruling),
+                found.marker,
+                recollection,
+                found.has_ledger,
+                notices,
+            ))
+        }))
+    }
+
+    fn track(&self) -> PyResult<()> {
+        self.shared().map(|shared| shared.0.track())
+    }
+
+    fn watch(&self) -> PyResult<Guard> {
+        Ok(Guard::new(
+            any::Guard::Redlock(self.shared()?.0.watch()),
+            None,
+        ))
+    }
+
+    fn follow(&self) -> PyResult<Operation> {
+        let shared = Arc::clone(self.shared()?);
+        Ok(Operation::started(async move {
+            briefly(shared.0.follow()).await
+        })?)
+    }
+
+    /// Returns `None` if the lock has no entry. Another object has made that of a foreign one.
+    fn unlist(&self, is_foreign: bool) -> PyResult<Option<Operation>> {
+        let shared = Arc::clone(self.shared()?);
+        let may_be_listed = shared.0.stop_listing() || is_foreign;
+        let start = || Operation::started(async move { briefly(shared.0.unlist()).await });
+        Ok(may_be_listed.then(start).transpose()?)
+    }
+
+    fn end(&self) -> PyResult<()> {
+        self.shared().map(|shared| shared.0.end())
+    }
+}
+
+/// `Builder::judge`, with the settings `restarts`, `max_ttl` and `next_max_ttl`.
+#[pyfunction]
+#[expect(clippy::type_complexity, reason = "the fields of `Relayed`")]
+pub(crate) fn judge(
+    settings: (String, Option<Duration>, Option<Duration>),
+    replies: [Option<String>; 6],
+    earlier: Option<&Recollection>,
+) -> Result<(RulingFields, Vec<[String; 2]>, Recollection, Duration), Failure> {
+    let (restarts, max_ttl, next_max_ttl) = settings;
+    let restarts = parse_restarts(&restarts).ok();
+    let found = Redlock::builder()
+        .with(
+            restarts.filter(|mode| *mode != Restarts::Off),
+            Builder::restarts,
+        )
+        .with(max_ttl, Builder::max_ttl)
+        .with(next_max_ttl, Builder::next_max_ttl)
+        .judge(
+            replies.each_ref().map(Option::as_deref),
+            earlier.map(|it| it.0),
+        )?;
+    let recollection = Recollection(found.recollection);
+    Ok((
+        fields(&found.ruling),
+        found.records,
+        recollection,
+        found.max_ttl,
+    ))
+}
+
+/// The fields of `Ruling` in `compat/_server.py`.
+type RulingFields = (&'static str, String, f64);
+
+fn fields(ruling: &Ruling) -> RulingFields {
+    let (kind, fault, left) = match ruling {
+        Ruling::Granted => ("granted", None, None),
+        Ruling::Busy => ("busy", None, None),
+        Ruling::RollCall(left, fault) => ("roll call", Some(fault), Some(left)),
+        Ruling::Refused(fault) => ("refused", Some(fault), None),
+        Ruling::Evictable => ("evictable", None, None),
+        Ruling::Unjudged(fault) => ("unjudged", Some(fault), None),
+        Ruling::Missing => ("missing", None, None),
+        Ruling::Failed(fault) => ("failed", Some(fault), None),
+    };
+    let reason = fault.map(with_arguments).unwrap_or_default();
+    (kind, reason, left.map_or(0.0, Duration::as_secs_f64))
+}
+
+async fn briefly<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
+    let silence = |_| Failure::new("NoQuorum", format!("no answer within {PATIENCE:?}"));
+    Ok(timeout(PATIENCE, call).await.map_err(silence)??)
+}
