@@ -28,24 +28,26 @@ fn draw(seed: u64) -> Plan {
     let reset = dice.below(LOSS - 1_000);
     let mut faults = vec![Fault(Kind::Reset(Link(Some(1), None)), reset, reset)];
     let data = dice.pick(&[Data::Empty, Data::Backup]);
-    faults.extend(match seed % 4 {
-        0 => Some(Fault(Kind::Flush(0), LOSS, LOSS)),
-        1 => Some(Fault(Kind::Restart(0, data), LOSS, LOSS + 100)),
-        _ => None,
-    });
+    let (loss, eviction) = match seed % 4 {
+        0 => (Some(Kind::Flush(0)), None),
+        1 => (Some(Kind::Restart(0, data)), None),
+        2 => (None, Some("volatile-lru")),
+        _ => (None, Some("allkeys-lru")),
+    };
+    faults.extend(loss.map(|kind| Fault(kind, LOSS, LOSS + 100)));
     Plan {
         seed,
         masters: 1,
         ttl: LONG_TTL,
         duration: RECOVERED + 20_000,
-        eviction: [None, None, Some("volatile-lru"), Some("allkeys-lru")][seed as usize % 4],
+        eviction,
         ..plan(vec![client(Job::Exclusive, 20, 3_000)], faults)
     }
 }
 
 fn call(server: &Memory, words: &[&str]) -> Vec<String> {
     let words = Vec::from_iter(words.iter().map(|word| Vec::from(*word)));
-    let reply = server.call(&words).ok().filter(|_| server.is_up());
+    let reply = server.is_up().then(|| server.call(&words).unwrap());
     reply.map_or_default(|reply| redis::from_redis_value(reply).unwrap_or_default())
 }
 
@@ -81,7 +83,9 @@ async fn run_client(world: &World<'_>, index: usize, record: &Record) {
     loop {
         sleep(up_to(300)).await;
         let (token, ttl) = (random::token().to_string(), LONG_TTL.to_string());
-        if !server.is_up() || call(server, &["SET", KEY, &token, "NX", "PX", &ttl]).is_empty() {
+        let is_ours = || call(server, &["GET", KEY]) == [token.as_str()];
+        call(server, &["SET", KEY, &token, "NX", "PX", &ttl]);
+        if !is_ours() {
             continue;
         }
 
@@ -122,7 +126,7 @@ async fn run_client(world: &World<'_>, index: usize, record: &Record) {
             lock.end();
             lock.unlist().await.unwrap();
         }
-        if call(server, &["GET", KEY]) == [token] {
+        if is_ours() {
             call(server, &["DEL", KEY]);
         }
     }
