@@ -4,7 +4,7 @@
 //! library's exact version.
 
 pub use crate::config::text::{check_prefix, unquote};
-pub use crate::engine::{Confirmation, DELETABLE_SUFFIX, Recollection, Relayed, Ruling};
+pub use crate::engine::{Confirmation, Recollection, Relayed, Ruling};
 pub use crate::lock::ExternalLock;
 #[cfg(feature = "durations")]
 pub use crate::lock::settings;

@@ -26,6 +26,6 @@ pub use shared::{
     Attempts, Confirmation, Diagnosis, DisabledFeature, Membership, PendingCleanup, Recollection,
     Ruling, WakeUps,
 };
-pub use tasks::{DELETABLE_SUFFIX, Relayed};
+pub use tasks::Relayed;
 pub(crate) use tasks::{judge_relayed, period_replies};
 pub(crate) use thread::EngineHandle;

@@ -60,7 +60,7 @@ impl ExternalLock {
                 fields(&found.ruling),
                 found.marker,
                 recollection,
-                found.has_ledger,
+                (found.has_ledger, found.is_ledger_evictable),
                 notices,
             ))
         }))
@@ -133,7 +133,6 @@ type RulingFields = (&'static str, String, f64);
 fn fields(ruling: &Ruling) -> RulingFields {
     let (kind, fault, left) = match ruling {
         Ruling::Granted => ("granted", None, None),
-        Ruling::Busy => ("busy", None, None),
         Ruling::RollCall(left, fault) => ("roll call", Some(fault), Some(left)),
         Ruling::Refused(fault) => ("refused", Some(fault), None),
         Ruling::Evictable => ("evictable", None, None),

@@ -57,7 +57,5 @@ mod _native {
     #[pymodule_export]
     const BARRIERS_SQL: &str = quorumlock::postgres::barriers::SQL;
     #[pymodule_export]
-    const DELETABLE_SUFFIX: &str = quorumlock::__private::DELETABLE_SUFFIX;
-    #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
 }

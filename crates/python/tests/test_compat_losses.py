@@ -2,7 +2,6 @@
 
 import contextlib
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -39,6 +38,10 @@ def is_granted(client, **options):
             lock.release()
             return True
     return False
+
+
+def heartbeats(client):
+    return [field for field in client.hkeys(LEDGER) if b"heartbeat" in field]
 
 
 def django(url):
@@ -127,9 +130,11 @@ def test_killed_holder_without_a_timeout_frees_the_lock(program, monkeypatch, ho
             input()
         """)
         holder.expect("held")
-        state = redlock.status("k").state
+        assert not client.lock("k", timeout=30).acquire(blocking_timeout=4)
+        is_listed = redlock.status("k").state == "held"
         holder.stop()
-        assert client.lock("k", timeout=30).acquire(blocking_timeout=20) and state == "held"
+        assert client.lock("k", timeout=30).acquire(blocking_timeout=20)
+        assert is_listed == (hold == "__enter__()") and not heartbeats(client)
 
 
 @pytest.mark.parametrize("timeout", [None, 0, 30, 3600])
@@ -152,20 +157,55 @@ def test_eviction_gives_a_block_no_second_holder(policy, rights, timeout):
             assert is_granted(client)
 
 
-@pytest.mark.parametrize("rules", ["-hset", "+@all"])
-def test_lock_that_no_ledger_lists_gets_no_ttl(rules, caplog):
+@pytest.mark.parametrize("has_ledger", [False, True])
+def test_lock_that_no_ledger_lists_gets_no_ttl(has_ledger, caplog):
     with cache() as (_, client):
-        client.execute_command("ACL SETUSER default", rules)
+        client.execute_command("ACL SETUSER default", "+hset" if has_ledger else "-hset")
         lock = client.lock("k")
-        assert lock.acquire(token="mine" if rules == "+@all" else None)
+        assert lock.acquire() if has_ledger else lock.__enter__()
         evict(client)
         assert client.ttl("k") == -1 and lock.owned() and not is_granted(client, timeout=30)
+        assert len(heartbeats(client)) == has_ledger
         lock.release()
-    assert caplog.text.count("never expires") == 1
+        assert not heartbeats(client)
+    assert caplog.text.count("never expires") == (not has_ledger)
+
+
+def test_rival_without_a_native_client_respects_the_ledger(monkeypatch):
+    with cache() as (server, client), client.lock("k", raise_on_release_error=False):
+        evict(client)
+        monkeypatch.setenv("QUORUMLOCK_TLS_CA", "no-certificate")
+        with compat.Redis("127.0.0.1", server.port, socket_timeout=9) as rival:
+            assert not is_granted(rival) and not is_granted(rival, timeout=30)
+
+
+@pytest.mark.parametrize("method", ["release", "do_release"])
+@pytest.mark.parametrize("timeout", [300, None])
+def test_subclass_that_releases_by_itself_leaves_no_entry(method, timeout):
+    own = type("Own", (compat.Lock,), {method: lambda self, *_: self.redis.delete(self.name)})
+    with cache() as (_, client):
+        with own(client, "k", timeout=timeout):
+            assert client.hexists(LEDGER, "k")
+        assert is_granted(client)
+
+
+def test_subclass_that_does_not_release_keeps_its_entry():
+    nested = type("Nested", (compat.Lock,), {"release": lambda self: None})
+    with cache() as (_, client):
+        with nested(client, "k", timeout=300) as lock:
+            pass
+        assert client.hexists(LEDGER, "k") and lock.owned()
+
+
+def test_evicted_marker_is_no_loss_of_a_lock_that_was_handed_on():
+    with cache("allkeys-lru") as (_, client):
+        assert client.lock("task", timeout=3600).acquire()
+        client.delete("task", "quorumlock:member")
+        assert is_granted(client)
 
 
 @pytest.mark.parametrize("policy", ["volatile-lru", "allkeys-lru"])
-@pytest.mark.parametrize(("timeout", "token"), [(30, None), (0, None), (None, "mine")])
+@pytest.mark.parametrize(("timeout", "token"), [(30, None), (0, None), (None, None), (None, "a=b")])
 def test_a_bare_delete_frees_a_lock_that_was_handed_on(policy, timeout, token, monkeypatch):
     monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "3s")
     with cache(policy) as (_, client):
@@ -181,21 +221,7 @@ def test_a_bare_delete_frees_a_lock_that_was_handed_on(policy, timeout, token, m
             servers.wait_until(lambda: client.hget(LEDGER, "listed") != entry)
         client.delete("k")
         assert is_granted(client, timeout=30)
-        with contextlib.suppress(redis.exceptions.LockNotOwnedError):
-            lock.release()
-
-
-@pytest.mark.parametrize("is_waiting", [False, True])
-def test_a_bare_delete_frees_a_watched_lock_where_nothing_was_evicted(is_waiting, monkeypatch):
-    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "3s")
-    with cache() as (_, client), ThreadPoolExecutor() as pool:
-        lock = client.lock("k")
-        assert lock.acquire() and client.ttl("k") > 0
-        if is_waiting:
-            waiter = pool.submit(client.lock("k", timeout=30).acquire)
-            servers.wait_until(lambda: client.exists("quorumlock:queue:k"))
-        client.delete("k")
-        assert waiter.result(60) if is_waiting else is_granted(client, timeout=30)
+        servers.wait_until(lambda: not heartbeats(client))
         with pytest.raises(redis.exceptions.LockNotOwnedError):
             lock.release()
 

@@ -400,9 +400,7 @@ impl Request {
             Command::Recreate { claim, ttl_ms } => {
                 claim.primitive.recreate(&claim.keys, &claim.token, *ttl_ms)
             }
-            Command::Extend { claim, ttl_ms, .. } => {
-                claim.primitive.extend(&claim.keys, &claim.token, *ttl_ms)
-            }
+            Command::Extend { claim, ttl_ms, .. } => claim.extension(*ttl_ms, ledger),
             Command::Delete { claim, notify, .. } => {
                 return claim
                     .primitive

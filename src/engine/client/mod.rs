@@ -34,7 +34,9 @@ use crate::engine::shared::{
     Acquire, Advisory, Claim, DisabledFeature, Extend, LockFactory, Request, Settings,
 };
 use crate::master::NotifyMode;
-use crate::quorum::{MIN_TIMEOUT, Members, Moment, QuorumConfig, RollCallClock, RttEstimator};
+use crate::quorum::{
+    Eviction, MIN_TIMEOUT, Members, Moment, QuorumConfig, RollCallClock, RttEstimator,
+};
 use crate::telemetry::Telemetry;
 use gate::{Gate, Work};
 use holds::Holds;
@@ -196,6 +198,8 @@ impl Client {
                     self.cx.watchdog.schedule(&lock, now);
                 }
             }
+            // Its key has probably been deleted, and an evicted marker would make that look like a loss.
+            Request::Retain(_) if self.cx.links[0].eviction == Eviction::AllKeys => {}
             Request::Retain(lock) => self.cx.holds.retain(lock, now),
             Request::Mark(claim, ttl_ms) => {
                 for link in self.cx.links.iter_mut() {

@@ -2,8 +2,10 @@
 
 use super::{AcquireRequest, Core};
 use crate::error::Error;
+use crate::master::commands::ledger::heartbeat;
 use crate::master::{Keys, Primitive, primitive_for};
 use crate::quorum::{BadInput, Kind, Members, Token};
+use redis::Cmd;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -21,6 +23,8 @@ pub(crate) struct Claim {
     pub(in crate::engine) listed: AtomicMembers,
     /// Set for an external lock that no ledger may list.
     pub(in crate::engine) is_unlisted: AtomicBool,
+    /// Set for an external lock that is extended by its heartbeat in the ledger.
+    pub(in crate::engine) has_heartbeat: AtomicBool,
     /// Masters that confirmed having the keys.
     pub(in crate::engine) granted: AtomicMembers,
     /// Masters that have shown these keys on their current socket and since the latest extension
@@ -100,6 +104,7 @@ impl Claim {
             written: AtomicMembers::default(),
             listed: AtomicMembers::default(),
             is_unlisted: AtomicBool::new(false),
+            has_heartbeat: AtomicBool::new(false),
             granted: AtomicMembers::default(),
             current: AtomicMembers::default(),
             catching_up: AtomicMembers::default(),
@@ -122,6 +127,14 @@ impl Claim {
 
     pub(in crate::engine) fn is_ended(&self) -> bool {
         self.ended.load(Acquire)
+    }
+
+    /// The command that extends its keys, on a master with this `ledger`.
+    pub(in crate::engine) fn extension(&self, ttl_ms: u64, ledger: Option<&[u8]>) -> Cmd {
+        match ledger.filter(|_| self.has_heartbeat.load(Relaxed)) {
+            Some(ledger) => heartbeat(&self.keys, &self.token, ttl_ms, ledger),
+            None => self.primitive.extend(&self.keys, &self.token, ttl_ms),
+        }
     }
 
     pub(in crate::engine) fn record_ttl(&self, ttl_ms: u64) {

@@ -15,13 +15,11 @@ use std::time::Duration;
 pub enum Ruling {
     /// The grant counts.
     Granted,
-    /// The ledger lists another holder, whose key was evicted.
-    Busy,
     /// The server is in a roll call, which ends after this time.
     RollCall(Duration, Fault),
     /// The server may not grant, as in a quarantine.
     Refused(Fault),
-    /// The key must not have the watchdog's TTL, since an eviction would give a second holder.
+    /// The key must not have the watchdog's TTL, since no ledger would make up for an eviction.
     Evictable,
     /// The server has the key, but the handle cannot tell whether it may grant.
     Unjudged(Fault),
@@ -47,8 +45,10 @@ pub struct Confirmation {
     pub marker: String,
     /// For a grant, what the handle knows of the server.
     pub recollection: Option<Recollection>,
-    /// Whether the handle keeps a ledger there, so that each grant needs a confirmation.
+    /// Whether the handle keeps a ledger there, which only a confirmation enters a lock in.
     pub has_ledger: bool,
+    /// Whether the server can evict that too, which only a confirmation notices.
+    pub is_ledger_evictable: bool,
 }
 
 impl Core {
@@ -118,9 +118,11 @@ impl LockState {
         }
     }
 
-    /// Keeps the ledger from listing it again. Returns whether it may have an entry.
+    /// Keeps the ledger from listing it again. Returns whether it may have an entry or a heartbeat.
     pub(crate) fn stop_listing(&self) -> bool {
-        !self.claim.is_unlisted.swap(true, Relaxed) && !self.claim.listed.get().is_empty()
+        let claim = &self.claim;
+        let is_listed = !claim.is_unlisted.swap(true, Relaxed) && !claim.listed.get().is_empty();
+        is_listed || claim.has_heartbeat.load(Relaxed)
     }
 
     /// Its caller may still be at work, or may have handed it on. The handle goes on objecting, but

@@ -22,8 +22,8 @@ mod subscriber;
 mod supervisor;
 mod trust;
 
+pub use admission::Relayed;
 pub(crate) use admission::judge_relayed;
-pub use admission::{DELETABLE_SUFFIX, Relayed};
 pub(super) use context::TaskContext;
 pub(crate) use period::period_replies;
 

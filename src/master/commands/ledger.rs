@@ -146,6 +146,14 @@ pub(crate) fn unlist(keys: &Keys, token: &Token, ledger: &[u8]) -> Cmd {
     call
 }
 
+/// Extends a lock by its *heartbeat*, a deadline that denies nothing. The key loses its TTL, so it cannot
+/// be evicted. Python's `compat` deletes it if it finds the deadline passed.
+pub(crate) fn heartbeat(keys: &Keys, token: &Token, ttl_ms: u64, ledger: &[u8]) -> Cmd {
+    let mut call = Script::Heartbeat.eval([keys.first(), ledger].iter());
+    call.arg(token.as_str()).arg(ttl_ms);
+    call
+}
+
 /// Removes every entry of the lock `key`.
 pub(crate) fn unlist_all(key: &[u8], ledger: &[u8]) -> Cmd {
     ask(&[b"HDEL", ledger, key])

@@ -136,6 +136,8 @@ scripts! {
     /// KEYS: locks. ARGV: token, ledger. Removes the token's entries, unless the ACL is known to forbid
     /// that. Returns 0 if the server has refused to read the ledger, otherwise 1.
     Unlist = "unlist" compact,
+    /// Extends an external lock by its deadline in the ledger.
+    Heartbeat = "heartbeat" compact,
 }
 
 /// How a script was sent.

@@ -89,6 +89,9 @@ pub(super) fn run(
         Script::Preflight => Ok(Value::Int(0)),
         Script::Tend => super::ledger::tend(store, call, now),
         Script::Unlist => super::ledger::unlist(store, call),
+        Script::Heartbeat => Err(ErrorReply::new(
+            "ERR no redis-py client can reach this master",
+        )),
         Script::MaySet | Script::MayList | Script::MayScan | Script::Relist => Ok(Value::Int(1)),
     }
 }

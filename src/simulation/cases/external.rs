@@ -6,7 +6,8 @@
 use super::regressions::{client, plan};
 use crate::__private::{ExternalLock, Recollection, Ruling, for_external_locks};
 use crate::lock::Builder;
-use crate::master::Memory;
+use crate::master::commands::ledger;
+use crate::master::{LEDGER_KEY, Memory};
 use crate::simulation::draw::Dice;
 use crate::simulation::plan::{Data, Fault, Job, Kind, LONG_TTL, Link, Millis, Plan, SHORT_HOLD};
 use crate::simulation::time::{now, sleep, sleep_until, span, together, up_to};
@@ -19,7 +20,7 @@ const KEY: &str = "external";
 const LOSS: Millis = 8_000;
 /// A quarantine, or the entry of an evicted holder, has ended by then.
 const RECOVERED: Millis = LOSS + LONG_TTL + 3_000;
-/// It has no handle. So it cannot object to a flush, nor read the ledger.
+/// It has no handle. So it can neither object to a flush, nor be listed in the ledger.
 const RELAYING: usize = 3;
 
 /// The seeds take turns with a flush, a restart, and an eviction under either kind of policy.
@@ -83,6 +84,15 @@ async fn run_client(world: &World<'_>, index: usize, record: &Record) {
     loop {
         sleep(up_to(300)).await;
         let (token, ttl) = (random::token().to_string(), LONG_TTL.to_string());
+        let entry = server.listed(LEDGER_KEY.as_bytes(), KEY.as_bytes());
+        let is_live = |(_, deadline)| deadline > server.server_time();
+        if ledger::entries(&entry.unwrap_or_default()).any(is_live) {
+            let is_evicted = call(server, &["GET", KEY]).is_empty();
+            let is_saved = is_evicted && record.holder.get().is_some();
+            (record.saves.borrow_mut()).extend(is_saved.then_some("ledger"));
+            continue;
+        }
+
         let is_ours = || call(server, &["GET", KEY]) == [token.as_str()];
         call(server, &["SET", KEY, &token, "NX", "PX", &ttl]);
         if !is_ours() {
@@ -115,7 +125,6 @@ async fn run_client(world: &World<'_>, index: usize, record: &Record) {
             record.holder.set(None);
         } else if rival.is_some() {
             record.saves.borrow_mut().extend(match ruling {
-                Ruling::Busy => Some("ledger"),
                 Ruling::RollCall(..) => Some("roll call"),
                 Ruling::Refused(_) => Some("quarantine"),
                 _ => None,

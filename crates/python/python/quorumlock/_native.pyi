@@ -11,7 +11,6 @@ from ._options._request import Request
 _T_co = TypeVar("_T_co", covariant=True)
 
 BARRIERS_SQL: str
-DELETABLE_SUFFIX: str
 VERSION: str
 
 if sys.platform == "win32":
@@ -74,7 +73,7 @@ _Ruling = tuple[str, str, float]
 class ExternalLock:
     def confirm(
         self, is_patient: bool
-    ) -> Operation[tuple[_Ruling, str, Recollection | None, bool, list[str]]]: ...
+    ) -> Operation[tuple[_Ruling, str, Recollection | None, tuple[bool, bool], list[str]]]: ...
     def track(self) -> None: ...
     def watch(self) -> Guard: ...
     def follow(self) -> Operation[object]: ...

@@ -4,19 +4,18 @@
 //! Invariants:
 //! 1. A grant counts only if the handle has found the caller's token on its own socket, followed by
 //!    the check of any other grant. So both have reached the same server, and that may vote.
-//! 2. The ledger is read after the key was set, and written before the key is found. Of two holders
-//!    that an eviction separates, the second therefore sees the entry of the first.
+//! 2. A lock is entered before its key is found, and callers set no key against another's entry. So an
+//!    eviction never lets a second caller in.
 //! 3. An entry lasts no longer than the watchdog's TTL, and is renewed. So a crashed holder's ends
 //!    soon, even if its key was to last for hours.
 //! 4. Nothing interrupts the holder of an evicted key, so its entry is renewed until its release.
 
 use super::{AdmissionDriver, State};
 use crate::engine::shared::{Confirmation, LockState, Recollection, Ruling};
-use crate::master::commands::ledger::{self, Listing};
+use crate::master::commands::ledger;
 use crate::master::commands::parse::{self, into_result};
-use crate::master::restart::marker::{info, number};
-use crate::master::{AdmissionCheck, Fault, Key, Keys, ask, eviction};
-use crate::quorum::{Eviction, Moment, Token, Verdict};
+use crate::master::{AdmissionCheck, Fault, Key, ask, eviction};
+use crate::quorum::{Eviction, Moment, Verdict};
 use crate::sys::clock;
 use futures_util::StreamExt;
 use futures_util::stream::iter;
@@ -26,8 +25,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 pub(super) const MASTER: usize = 0;
-/// Ends the token of a listed lock that another process may also release with a bare `DEL`.
-pub const DELETABLE_SUFFIX: &str = "00000000";
 /// How many entries are renewed at once. All of them together could overflow the link's backlog.
 const CONCURRENT_RENEWALS: usize = 256;
 
@@ -57,6 +54,7 @@ impl AdmissionDriver {
             marker: marker.unwrap_or_default().into_owned(),
             recollection,
             has_ledger: self.ledger().is_some(),
+            is_ledger_evictable: self.engine.links()[MASTER].ledger.evictable_key().is_some(),
         }
     }
 
@@ -68,8 +66,13 @@ impl AdmissionDriver {
                 .wait_until(deadline, || self.has_ruled(lock))
                 .await;
             self.engine.capacity(deadline).await;
-            if lock.is_watched() && self.would_expose(lock).await? {
-                return Ok(Ruling::Evictable);
+
+            if lock.is_watched() && self.evicts_expiring_keys().await? {
+                if self.ledger().is_none() {
+                    return Ok(Ruling::Evictable);
+                }
+                let is_unlisted = lock.claim.is_unlisted.load(Relaxed);
+                lock.claim.has_heartbeat.store(is_unlisted, Relaxed);
             }
 
             let now = clock::now();
@@ -87,22 +90,21 @@ impl AdmissionDriver {
     }
 
     /// Whether waiting would not improve the verdict. A reconnect can hang, so it is awaited only for
-    /// a lock that would otherwise never expire.
+    /// a lock that would otherwise never expire, or lack its entry.
     fn has_ruled(&self, lock: &LockState) -> bool {
         let (link, now) = (&self.engine.links()[MASTER], clock::now());
         let is_due = match self.state.borrow().machine.verdict(MASTER, now) {
             Verdict::Undecided { until } => until.is_none_or(|end| end <= now),
             _ => false,
         };
-        let is_connecting = link.is_starting() || link.is_connecting() && lock.is_watched();
+        let is_listed = link.ledger.key().is_some() && !lock.claim.is_unlisted.load(Relaxed);
+        let needs_handle = lock.is_watched() || is_listed;
+        let is_connecting = link.is_starting() || link.is_connecting() && needs_handle;
         !(is_connecting || link.is_responsive() && (is_due || !self.idle.get()))
     }
 
-    /// Whether only its TTL makes the key evictable, and no ledger would make up for that.
-    async fn would_expose(&self, lock: &LockState) -> Result<bool, Fault> {
-        if self.ledger().is_some() && !lock.claim.is_unlisted.load(Relaxed) {
-            return Ok(false);
-        }
+    /// Whether only a TTL makes a key evictable.
+    async fn evicts_expiring_keys(&self) -> Result<bool, Fault> {
         let (eviction, may_be_proxy) = {
             let link = &self.engine.links()[MASTER];
             (link.eviction, link.may_be_proxy)
@@ -120,7 +122,7 @@ impl AdmissionDriver {
         })
     }
 
-    /// Returns `ruling`, unless the key or the ledger contradicts it; `None` if it takes another round.
+    /// Returns `ruling` if the key is there; `None` if the check fails.
     async fn find_key(
         &self,
         lock: &LockState,
@@ -128,24 +130,15 @@ impl AdmissionDriver {
         ruling: Ruling,
         check: Option<&AdmissionCheck>,
     ) -> Result<Option<Ruling>, Fault> {
-        let (claim, lease, sent_at) = (&lock.claim, lock.lease(), clock::now());
         let may_grant = matches!(ruling, Ruling::Granted | Ruling::Unjudged(_));
         let ledger = self.ledger().filter(|_| may_grant);
+        let entry = (ledger.as_ref()).and_then(|ledger| entry_for(lock, ledger, clock::now()));
 
-        // Its entry from an earlier round would hide another holder's.
-        let mut commands = Vec::new();
-        if let Some(ledger) = &ledger {
-            if claim.listed.get().contains(MASTER) {
-                let removal = ledger::unlist(&claim.keys, &claim.token, ledger);
-                self.engine.query(MASTER, removal).await?;
-            }
-            commands.extend(ledger::read_entries(claim.keys.as_slice(), ledger));
-            commands.extend(entry_for(lock, ledger, sent_at));
-        }
         // An extension also shows that the ACL lets the watchdog do its work.
+        let mut commands = Vec::from_iter(entry);
         commands.push(match lock.is_watched() {
-            true => (claim.primitive).extend(&claim.keys, &claim.token, lease.ttl_ms()),
-            false => ask(&[b"GET", claim.keys.first()]),
+            true => (lock.claim).extension(lock.lease().ttl_ms(), ledger.as_deref()),
+            false => ask(&[b"GET", lock.claim.keys.first()]),
         });
         commands.extend(check.iter().flat_map(|check| check.marker.commands()));
 
@@ -154,37 +147,10 @@ impl AdmissionDriver {
             return Ok(None);
         }
         let found = into_result(replies.pop())?;
-        let mut replies = replies.into_iter();
-        let holder = listed_holder(replies.by_ref().take(2))?;
-        into_result(Some(replies.next().unwrap_or(Value::Nil)))?;
+        into_result(replies.pop().or(Some(Value::Nil)))?;
 
-        // A full server may have evicted this key too. Another token shows another server.
         let is_ours = found == Value::Int(1) || parse::bytes(&found) == Some(token);
-        let is_gone = matches!(found, Value::Nil | Value::Int(-1));
-        Ok(match holder.filter(|_| is_ours || is_gone) {
-            Some((holder, _)) if self.unlist_if_deleted(&claim.keys, &holder).await? => None,
-            Some(_) => Some(Ruling::Busy),
-            None if is_ours => Some(ruling),
-            None => Some(Ruling::Missing),
-        })
-    }
-
-    /// Removes the entry of a `holder` whose key is gone, if that can only have been a release.
-    async fn unlist_if_deleted(&self, keys: &Keys, holder: &[u8]) -> Result<bool, Fault> {
-        let is_deletable = holder.ends_with(DELETABLE_SUFFIX.as_bytes());
-        let Some(ledger) = self.ledger().filter(|_| is_deletable) else {
-            return Ok(false);
-        };
-
-        let replies = self.engine.query_many(MASTER, vec![info("stats")]).await?;
-        let stats = replies.first().and_then(parse::text).unwrap_or_default();
-        if number(stats, "evicted_keys") != Some(0) {
-            return Ok(false);
-        }
-
-        let token = Token::from_text(&String::from_utf8_lossy(holder));
-        let removal = ledger::unlist(keys, &token, &ledger);
-        self.engine.query(MASTER, removal).await.map(|_| true)
+        Ok(Some(if is_ours { ruling } else { Ruling::Missing }))
     }
 
     /// Makes a lock's validity and its entry match its key, which the caller may have extended.
@@ -205,14 +171,12 @@ impl AdmissionDriver {
         }
 
         // A missing entry stays missing, or this would undo a forced release.
-        let listing = listed_holder(replies)?.filter(|(holder, _)| holder == token);
+        let listing = ledger::parse_entries(replies).flatten().flatten().next();
+        let listing = listing.filter(|(holder, _)| holder == token);
         let Some((ledger, (_, listed_for))) = ledger.zip(listing) else {
             return Ok(());
         };
         if lock.was_lost_by_watchdog() {
-            if value == Value::Nil && self.unlist_if_deleted(&claim.keys, token).await? {
-                return Ok(());
-            }
             lock.expire_at(now.plus(lock.lease().ttl()));
         }
 
@@ -225,13 +189,20 @@ impl AdmissionDriver {
         self.engine.query_many(MASTER, commands).await.map(drop)
     }
 
-    /// Removes a lock's entry, and leaves its key to the caller.
+    /// Removes a lock's entry or heartbeat, and leaves its key to the caller.
     pub(crate) async fn unlist(&self, lock: Arc<LockState>) -> Result<(), Fault> {
         self.engine.reachable().await;
         let Some(ledger) = self.ledger() else {
             return Ok(());
         };
-        let removal = ledger::unlist(&lock.claim.keys, &lock.claim.token, &ledger);
+
+        // The key gets its TTL back, in case the caller dies before it has deleted that.
+        let claim = &lock.claim;
+        let mut removal = ledger::unlist(&claim.keys, &claim.token, &ledger);
+        if claim.has_heartbeat.swap(false, Relaxed) {
+            removal = ledger::heartbeat(&claim.keys, &claim.token, lock.lease().ttl_ms(), &ledger);
+            removal.arg("end");
+        }
         self.engine.query(MASTER, removal).await.map(drop)
     }
 
@@ -293,13 +264,4 @@ fn entry_for(lock: &LockState, ledger: &[u8], now: Moment) -> Option<Cmd> {
         ledger::Action::Keep,
         ledger,
     ))
-}
-
-/// Whom the replies to [`ledger::read_entries`] list, if there are any.
-fn listed_holder(replies: impl Iterator<Item = Value>) -> Result<Option<Listing>, Fault> {
-    match ledger::parse_entries(replies).next() {
-        Some(Err(reply)) => into_result(Some(reply)).map(|_| None),
-        Some(Ok(listing)) => Ok(listing),
-        None => Ok(None),
-    }
 }

@@ -19,7 +19,6 @@ mod relayed;
 mod script;
 mod state;
 
-pub use external::DELETABLE_SUFFIX;
 pub use relayed::Relayed;
 pub(crate) use relayed::judge_relayed;
 pub(super) use state::State;

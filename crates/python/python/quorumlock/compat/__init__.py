@@ -58,7 +58,7 @@ class Lock(BaseLock, redis.lock.Lock):
     def __exit__(self, *exception: object, block: Any = None) -> None:
         try:
             if not self._is_inherited():
-                self.release()
+                _run(self._end_with(self.release))
         except redis.RedisError as error:
             self._handle_exit_error(error)
 
@@ -191,7 +191,7 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
         token = self.local.token
         try:
             if not self._is_inherited():
-                await self._reply(self.release())
+                await self._end_with(self.release)
         except redis.RedisError as error:
             self._handle_exit_error(error)
         except asyncio.CancelledError as cancelled:

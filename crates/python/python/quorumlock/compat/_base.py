@@ -14,7 +14,7 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from numbers import Real
 from typing import Any, ClassVar
@@ -215,11 +215,22 @@ class BaseLock(_PlainLock):
         if (token := self.local.token) is None:
             await self._reply(self._replaced.release(self))  # It raises, with its version's text.
         try:
-            await self._reply(self.do_release(token))  # type: ignore[attr-defined]
+            await self._end_with(lambda: self.do_release(token))  # type: ignore[attr-defined]
         except LockNotOwnedError:
             self._forget(token)
             raise
         self._forget(token)
+
+    async def _end_with(self, release: Callable[[], Any]) -> None:
+        """Calls a method that a subclass may have replaced."""
+        external = self.local.external
+        try:
+            await self._reply(release())
+        except redis_py.RedisError:
+            await self._let_go(external)
+            raise
+        if self.local.external:
+            await self._let_go(external)
 
     async def _release_token(self, expected: Any) -> None:
         if self._redlock:

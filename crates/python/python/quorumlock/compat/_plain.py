@@ -3,9 +3,9 @@
 Every grant, extension and release goes through that client. The library adds the queue, the
 watchdog, the ledger and an objection to flushes. Where it fails, the lock does without those.
 
-The ledger lists a lock only if its end belongs to this process: in a `with` block, or under the
-watchdog. Any other may be released elsewhere with a bare DEL, which would leave its entry. Outside
-a block, the token also tells rivals to ignore the entry until the server has evicted something.
+The ledger lists only the lock of a `with` block. Any other may be released by another process with
+a bare DEL, which would leave its entry. Where a TTL would expose such a key to eviction, the
+watchdog renews a heartbeat instead.
 """
 
 import contextlib
@@ -23,7 +23,7 @@ from .._backend._connection import Connection
 from .._diagnostics._monitor import Polling, Watch, log, monitor
 from .._errors import Error, NoQuorum
 from .._locks._held import Held
-from .._native import DELETABLE_SUFFIX, Acquisition, ExternalLock, Guard
+from .._native import Acquisition, ExternalLock, Guard
 from .._options._request import LockOptions, Request
 from .._stack import _statement
 from . import _try
@@ -104,11 +104,7 @@ class _PlainLock(Tries):
         else:
             milliseconds = int(self.timeout * 1000) if self.timeout else None
 
-        is_in_block = _entering.get()[0] is self
-        is_listed = is_unique and (is_watched or is_in_block)
-        if is_listed and not is_in_block:
-            token = token[: -len(DELETABLE_SUFFIX)] + DELETABLE_SUFFIX.encode()
-
+        is_listed = is_unique and _entering.get()[0] is self
         options = milliseconds, is_watched, is_listed, yields
         return Attempt(self, server, token, token, is_unique, *options)
 
@@ -216,7 +212,7 @@ class _PlainLock(Tries):
             return await self._release_foreign(server, expected, token)
 
         # The entry is removed while the client deletes the key. Nobody relies on either any more.
-        held, external = local.held, local.external
+        held, external, local.external = local.held, local.external, None
         unlisting = external and external.unlist(False)
         try:
             if held:
@@ -230,6 +226,18 @@ class _PlainLock(Tries):
             raise
         if unlisting:
             await self._wait_quietly(unlisting)
+
+    async def _let_go(self, external: ExternalLock | None) -> None:
+        """Tells the library of a release that a subclass has made by itself."""
+        if not external or self.local.external is not external or self._is_inherited():
+            return
+        with contextlib.suppress(redis_py.RedisError):
+            if await self._reply(self._replaced.owned(self)):  # It may count nested blocks.
+                return
+
+        self.local.external = None
+        external.end()
+        await self._wait_quietly(external.unlist(False))
 
     async def _release_watched(self, held: Held, token: Any) -> None:
         """After a failure here, the library goes on trying."""

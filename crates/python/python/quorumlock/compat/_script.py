@@ -16,7 +16,8 @@ def _script(text: str) -> Script:
     return Script(text, hashlib.sha1(text.encode(), usedforsecurity=False).hexdigest())
 
 
-# SET NX, which also takes over a key whose value is ARGV[4]. The other arguments are the token, the
+# SET NX, which respects the ledger as `ledger.lua` does, and frees a key with a lapsed
+# heartbeat. It takes over a key whose value is ARGV[4]. The other arguments are the token, the
 # milliseconds or '', and flags: `q` yields to the lock's queue, `r` resets the TTL of our own key,
 # `s` asks for a sighting, and `u` says that the token is unique.
 #
@@ -27,9 +28,9 @@ def _script(text: str) -> Script:
 ACQUIRE = _script(r"""
 local key, token, ttl, flags, claim = KEYS[1], unpack(ARGV)
 
-local function read(command, argument)
-  if select(2, pcall(redis.acl_check_cmd, command, argument)) == false then return '!' end
-  local reply = redis.pcall(command, argument) or ''
+local function read(...)
+  if select(2, pcall(redis.acl_check_cmd, ...)) == false then return '!' end
+  local reply = redis.pcall(...) or ''
   if type(reply) == 'string' then return reply end
 end
 
@@ -48,6 +49,27 @@ local function has_waiters()
   return (read('get', 'quorumlock:queue:' .. key) or ''):find(':')
 end
 
+local function has_passed(deadline)
+  local time = redis.pcall('time')
+  return not time.err and time[1] * 1000 + time[2] / 1000 >= tonumber(deadline)
+end
+
+local function has_evicted_holder()
+  local entries = read('hget', 'quorumlock:ledger', key) or ''
+  for holder, deadline in entries:gmatch(' ([^ ]*):(%d+)') do
+    if holder ~= token and not has_passed(deadline) then return true end
+  end
+end
+
+-- Returns whether the key is still there.
+local function check_heartbeat(value)
+  local field = 'quorumlock:heartbeat:' .. key
+  local holder, deadline = (read('hget', 'quorumlock:ledger', field) or ''):match('(.*)=(%d+)$')
+  if holder ~= value or not has_passed(deadline) then return true end
+  redis.call('del', key)
+  redis.pcall('hdel', 'quorumlock:ledger', field)
+end
+
 local quoted = key:gsub('[^!-$&-~]', function(c) return string.format('%%%02x', c:byte()) end)
 local value, outcome = redis.pcall('get', key), '='
 if value == token and (claim == token or flags:find('u')) then
@@ -56,8 +78,11 @@ if value == token and (claim == token or flags:find('u')) then
   if ttl == '' or left == -1 or flags:find('r') and left < tonumber(ttl) then set('xx') end
 elseif claim and value == claim then
   set('xx')
-elseif flags:find('q') and has_waiters() or not set('nx') then
-  return redis.pcall('pttl', key) == -1 and '-' or '-' .. quoted
+elseif value and redis.pcall('pttl', key) == -1 and check_heartbeat(value) then
+  set('nx') -- It raises the error of a server that rejects writes.
+  return '-'
+elseif flags:find('q') and has_waiters() or has_evicted_holder() or not set('nx') then
+  return '-' .. quoted
 else
   outcome = '+'
 end

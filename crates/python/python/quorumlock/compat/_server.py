@@ -88,6 +88,7 @@ class Server:
         self.history = _histories.setdefault(self.address, History())
         # Whether the handle keeps a ledger there; `None` until it has been asked.
         self.has_ledger: bool | None = None
+        self.is_ledger_evictable = False
         # Whether the handle has reached another server or database than the client.
         self.is_misdirected = False
         # Why there is no handle, until it is due to be built again.

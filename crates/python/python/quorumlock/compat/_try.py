@@ -4,7 +4,7 @@ The client sets the key, so retries, key prefixes and errors are redis-py's. The
 whether that grant counts, and the key is deleted again if not. Three things can show that it does:
 
 1. The script's sighting is that of a recent grant. This costs no round trip.
-2. The handle finds the key, on a server that it has admitted. Only this covers the ledger.
+2. The handle finds the key, on a server that it has admitted. Only this enters it in the ledger.
 3. The handle cannot tell, and the client relays a reading.
 """
 
@@ -33,6 +33,7 @@ T = TypeVar("T")
 _UUID_FIXED_BITS, _UUID_VERSION_4 = 0xF000_C000 << 48, 0x4000_8000 << 48
 # A judgement may itself change the marker, and so may other clients.
 _MAX_ROUNDS = 8
+_SHORT_MS = 1000
 
 _MISDIRECTED = (
     "it does not find the client's key, so it has reached another server, or the client has used"
@@ -45,7 +46,7 @@ _FAILING = (
 _UNJUDGED = "%s is checked for restarts only by acquisitions; its native client fails: %s"
 _UNNOTICED = "a restart of %s would go unnoticed, without a quarantine: %s"
 _EVICTABLE = (
-    "%s may evict keys that expire, and no ledger lists this lock; without a timeout it therefore"
+    "%s may evict keys that expire, and allows no ledger; a lock without a timeout therefore"
     " has no watchdog and never expires, as in redis-py"
 )
 
@@ -80,6 +81,13 @@ class Attempt:
     # The library's side of the key, and the handle that has it.
     external: ExternalLock | None = None
     via: Connection | None = None
+
+    @property
+    def needs_handle(self) -> bool:
+        """Whether it has more to do than an earlier sighting can vouch for."""
+        server = self.server
+        needs_ledger = server.has_ledger and (self.is_listed or server.is_ledger_evictable)
+        return self.is_watched or bool(needs_ledger)
 
 
 current: ContextVar[Attempt | None] = ContextVar("quorumlock.attempt", default=None)
@@ -126,7 +134,7 @@ class Tries(Relay):
         return ruling
 
     async def _rule(self, attempt: Attempt) -> Ruling:
-        cleared = None if attempt.is_watched else attempt.server.cleared()
+        cleared = None if attempt.needs_handle else attempt.server.cleared()
         if cleared and cleared.sighting in ("", attempt.sighting):
             if cleared.is_confirmed and (external := self._external_for(attempt)):
                 external.track()
@@ -145,7 +153,7 @@ class Tries(Relay):
         server, history = attempt.server, attempt.server.history
         ruling, marker, known = await self._confirm(attempt)
         if ruling.kind == "evictable":
-            if attempt.is_listed and server.replace_handle():  # The ACL may allow more by now.
+            if server.replace_handle():  # The ACL may allow more by now.
                 return AGAIN
             server.warn_once(_EVICTABLE)
             return self._without_watchdog(attempt)
@@ -166,7 +174,7 @@ class Tries(Relay):
         # A sighting from before the handle's admission would vouch for the next loss too.
         run_id, *_, seen = attempt.sighting.split(" ", 3) if attempt.sighting else ("", "")
         is_admitted = server.mode == "off" or (run_id not in ("", "?", "!") and seen == marker)
-        if is_admitted and not server.has_ledger:
+        if is_admitted:
             server.clear(attempt.sighting, is_confirmed=True)
         return GRANTED
 
@@ -176,12 +184,9 @@ class Tries(Relay):
         if not (external := self._external_for(attempt)) or not attempt.via:
             return Ruling("failed", server.fault), "", None
 
-        # A relay is only as good as the handle where that has no ledger and nothing to extend.
-        is_patient = attempt.is_watched or server.has_ledger is not False
+        is_patient = attempt.needs_handle or server.has_ledger is None
         try:
-            fields, marker, known, has_ledger, notices = await self._wait(
-                external.confirm(is_patient)
-            )
+            fields, marker, known, ledger, notices = await self._wait(external.confirm(is_patient))
         except Error as error:
             return Ruling("failed", str(error)), "", None
         for notice in notices:
@@ -191,7 +196,7 @@ class Tries(Relay):
         if ruling.kind == "failed":
             server.handle_failure(attempt.via, ruling.reason)
         elif ruling.kind != "missing":
-            server.has_ledger, server.is_misdirected = has_ledger, False
+            (server.has_ledger, server.is_ledger_evictable), server.is_misdirected = ledger, False
         return ruling, marker, known
 
     async def _rule_without_handle(self, attempt: Attempt, failure: Ruling) -> Ruling:
@@ -199,10 +204,11 @@ class Tries(Relay):
         if (ruling := await self._look_and_relay(attempt)).kind not in ("granted", UNWATCHED):
             return ruling
 
-        # The handle is not to blame for a key that has expired. A very short lock always has.
+        # The key has expired, or was evicted. A very short lock may never last until it is found.
         if failure.kind == "missing" and attempt.was_gone:
-            may_repeat, attempt.is_late = attempt.is_watched or not attempt.is_late, True
-            return AGAIN if may_repeat else GRANTED
+            is_short = not attempt.is_watched and 0 < (attempt.milliseconds or 0) < _SHORT_MS
+            is_hopeless, attempt.is_late = is_short and attempt.is_late, True
+            return GRANTED if is_hopeless else AGAIN
 
         # Only now, when the server has its marker: a new handle could treat an empty one as new.
         if not has_handle:
@@ -223,7 +229,7 @@ class Tries(Relay):
 
         # A script that is refused INFO cannot notice a restart, and would fill the ACL's log.
         is_hidden = "?" in attempt.sighting
-        if not server.has_ledger and (ruling.kind == UNWATCHED or not is_hidden):
+        if ruling.kind == UNWATCHED or not is_hidden:
             server.clear("" if is_hidden else attempt.sighting, is_confirmed=False)
         return GRANTED
 
@@ -246,7 +252,6 @@ class Tries(Relay):
         attempt.is_watched, attempt.milliseconds = False, None
         if attempt.is_unique:
             attempt.offered = attempt.token = new_token()
-            attempt.is_listed = False
         return AGAIN
 
     def _external_for(self, attempt: Attempt) -> ExternalLock | None:
@@ -297,7 +302,7 @@ class Tries(Relay):
     async def _run_script(self, attempt: Attempt, *, looks: bool = False) -> bool:
         """Returns whether the attempt has the key."""
         server = attempt.server
-        if not (looks or attempt.is_watched or server.has_ledger):
+        if not (looks or attempt.needs_handle):
             cleared = server.cleared()
             looks = not cleared or bool(cleared.sighting)
         flags = "s" if looks and server.mode != "off" else ""
