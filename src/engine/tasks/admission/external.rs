@@ -15,7 +15,7 @@ use crate::engine::shared::{Confirmation, LockState, Recollection, Ruling};
 use crate::master::commands::ledger;
 use crate::master::commands::parse::{self, into_result};
 use crate::master::{AdmissionCheck, Fault, Key, ask, eviction};
-use crate::quorum::{Eviction, Moment, Verdict};
+use crate::quorum::{Eviction, Known, Moment, Verdict};
 use crate::sys::clock;
 use futures_util::StreamExt;
 use futures_util::stream::iter;
@@ -59,6 +59,12 @@ impl AdmissionDriver {
     }
 
     async fn rule_on(&self, lock: &LockState, token: &[u8]) -> Result<Ruling, Fault> {
+        // The ACL may allow more by now. Without a watchdog, callers ask rarely enough for its log.
+        let known = self.state.borrow().machine.view(MASTER).known;
+        if known == Known::Unreadable && !lock.is_watched() {
+            self.recheck_admission(MASTER);
+        }
+
         // A failed check makes admission read the marker again, which decides the next round.
         for _ in 0..3 {
             let deadline = self.engine.connect_deadline();
