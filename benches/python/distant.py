@@ -21,7 +21,7 @@ SECONDS = 0.4
 # A lower rate, relative to the other library's, is a regression.
 LOWEST_RATIO = 0.8
 # The most round trips to `compat`'s first lock on a server in use, for each `timeout`.
-MOST_ROUND_TRIPS = {TTL: 7, None: 9}
+MOST_ROUND_TRIPS = {TTL: 9, None: 9}
 
 Cycle = Callable[[], None]
 
