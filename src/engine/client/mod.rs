@@ -31,7 +31,7 @@ pub(super) use links::Links;
 pub(super) use voter::Voter;
 
 use crate::engine::shared::{
-    Acquire, Advisory, Claim, DisabledFeature, Extend, LockFactory, Request, Settings,
+    Acquire, Advisory, Claim, DisabledFeature, Extend, LockFactory, LockState, Request, Settings,
 };
 use crate::master::NotifyMode;
 use crate::quorum::{
@@ -192,12 +192,7 @@ impl Client {
                 });
             }
             Request::Detach(lock) => self.cx.watchdog.remove(&lock),
-            Request::Track(lock) => {
-                self.cx.holds.add(&lock, now);
-                if lock.is_watched() {
-                    self.cx.watchdog.schedule(&lock, now);
-                }
-            }
+            Request::Wake => {}
             // Its key has probably been deleted, and an evicted marker would make that look like a loss.
             Request::Retain(_) if self.cx.links[0].eviction == Eviction::AllKeys => {}
             Request::Retain(lock) => self.cx.holds.retain(lock, now),
@@ -249,6 +244,14 @@ impl Client {
         self.start(now, |id, cx| {
             Running::Acquire(acquire::Run::begin(id, acquire, counters, cx, now))
         });
+    }
+
+    /// Counts an external lock among the holds, as granted at `since`.
+    pub(super) fn track(&mut self, lock: &Arc<LockState>, since: Moment) {
+        self.cx.holds.add(lock, since);
+        if lock.is_watched() {
+            self.cx.watchdog.schedule(lock, since);
+        }
     }
 
     /// Takes admission's verdicts. It is `idle` if only time can change them.

@@ -1,13 +1,13 @@
 //! The part of a handle that callers and the engine thread share.
 
 use super::queue::WaitQueues;
-use super::{AcquireRequest, Advisory, Attempts, Membership, Message, Settings};
+use super::{AcquireRequest, Advisory, Attempts, LockState, Membership, Message, Settings};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::prefixed_record_of;
 use crate::master::{Key, Keys};
 use crate::quorum::{
-    BadInput, Fence, Lease, Members, RestartPolicy, RollCallClock, RollCallPhase, Verdict,
+    BadInput, Fence, Lease, Members, Moment, RestartPolicy, RollCallClock, RollCallPhase, Verdict,
     WaitBudget, WaitPolicy, check_key, sort_keys,
 };
 use crate::sys::random;
@@ -15,7 +15,7 @@ use crate::sys::{clock, lock};
 use crate::telemetry::Telemetry;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -46,6 +46,8 @@ pub(crate) struct Core {
     pub(in crate::engine) verdicts: Mutex<Vec<Verdict>>,
     /// The time spent in roll calls, as the client last published it.
     roll_calls: Mutex<RollCallClock>,
+    /// The external locks that the engine has yet to count among its holds, each with its grant.
+    pub(in crate::engine) untracked: Mutex<Vec<(Moment, Weak<LockState>)>>,
     #[cfg(feature = "testing")]
     pub(crate) held_locks: super::held_locks::HeldLocks,
     pub(in crate::engine) requests: UnboundedSender<Message>,
@@ -78,6 +80,7 @@ impl Core {
             attempts: Mutex::default(),
             verdicts: Mutex::new(vec![verdict; addresses.len()]),
             addresses,
+            untracked: Mutex::default(),
             #[cfg(feature = "testing")]
             held_locks: Default::default(),
             requests,

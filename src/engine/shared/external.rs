@@ -5,7 +5,7 @@ use super::{Claim, Core, LockState, Request};
 use crate::error::Error;
 use crate::master::{Fault, Keys, primitive_for};
 use crate::quorum::{Hold, Kind, Moment, Process, Remembered, Token};
-use crate::sys::clock;
+use crate::sys::{clock, lock};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -93,9 +93,14 @@ impl LockState {
         self.update(|hold| hold.loss().is_some())
     }
 
-    /// Has the handle object if the master loses this lock.
+    /// Has the handle object if the master loses this lock. Most end long before their first check,
+    /// so only the first since the engine has looked wakes its thread.
     pub(crate) fn track(self: &Arc<Self>) {
-        self.core.send(Request::Track(Arc::clone(self)));
+        let mut untracked = lock(&self.core.untracked);
+        untracked.push((clock::now(), Arc::downgrade(self)));
+        if untracked.len() == 1 {
+            self.core.send(Request::Wake);
+        }
     }
 
     /// Moves the end of an external lock's validity, in either direction. The watchdog decides that

@@ -5,12 +5,12 @@ use crate::answer::Answer;
 use crate::engine::client::{
     Client, Command, Counters, Encoded, Link, Links, Replay, ReplyTo, Status, Voter,
 };
-use crate::engine::shared::{Acquire, Claim, Core, LockState, Request, until};
+use crate::engine::shared::{Acquire, Claim, Core, LockState, until};
 use crate::master::{
     Connected, DeleteCommand, Endpoint, Fault, FaultKind, Floors, Group, NotifyMode,
 };
 use crate::quorum::{Members, Moment, QuorumConfig, RollCallClock};
-use crate::sys::clock;
+use crate::sys::{clock, lock};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use redis::{Cmd, Value};
@@ -139,9 +139,18 @@ impl TaskContext {
             .handle_verdicts(voters, idle, in_roll_call, clock::now());
     }
 
-    pub(super) fn track(&self, lock: Arc<LockState>) {
-        self.client()
-            .handle_request(Request::Track(lock), clock::now());
+    pub(super) fn track(&self, lock: &Arc<LockState>) {
+        self.track_earlier_locks();
+        self.client().track(lock, clock::now());
+    }
+
+    fn track_earlier_locks(&self) {
+        let untracked = std::mem::take(&mut *lock(&self.core.untracked));
+        for (since, lock) in untracked {
+            if let Some(lock) = lock.upgrade() {
+                self.client().track(&lock, since);
+            }
+        }
     }
 
     pub(super) fn handle_close(&self) {
@@ -171,6 +180,7 @@ impl TaskContext {
 
     /// When the oldest lock was granted on which a caller still relies.
     pub(super) fn oldest_hold(&self) -> Option<Moment> {
+        self.track_earlier_locks();
         let client = self.client.borrow();
         let (since, _) = client.holds().iter(clock::now()).next()?;
         Some(since)
@@ -178,6 +188,7 @@ impl TaskContext {
 
     /// The locks on which callers still rely.
     pub(super) fn holds(&self) -> Vec<Arc<LockState>> {
+        self.track_earlier_locks();
         let client = self.client.borrow();
         let holds = client.holds().iter(clock::now());
         holds.map(|(_, lock)| lock).collect()

@@ -34,7 +34,7 @@ impl AdmissionDriver {
         let ruling = self.rule_on(&lock, &token).await;
         let ruling = ruling.unwrap_or_else(Ruling::Failed);
         if matches!(ruling, Ruling::Granted | Ruling::Unjudged(_)) {
-            self.engine.track(lock);
+            self.engine.track(&lock);
         }
 
         let state = self.state.borrow();

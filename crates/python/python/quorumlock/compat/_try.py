@@ -26,7 +26,7 @@ from .._native import ExternalLock, Operation, Recollection
 from .._runtime import _clock
 from . import _mirror, _script
 from ._relay import Relay
-from ._server import AGAIN, BUSY, GRANTED, UNWATCHED, Ruling, Server
+from ._server import AGAIN, BUSY, GRANTED, UNWATCHED, Cleared, Ruling, Server
 
 T = TypeVar("T")
 
@@ -71,7 +71,9 @@ class Attempt:
     claim: bytes | None = None
     # The key as it is stored, if the library can confirm it or wait for it.
     key: bytes | None = None
+    # What the script has seen, and an earlier sighting that may vouch for it.
     sighting: str = ""
+    cleared: Cleared | None = None
     # Whether the script's latest call has found the key gone, and set it again.
     was_gone: bool = False
     # Whether the checks have used up much of the key's TTL, which is then reset, once.
@@ -117,6 +119,10 @@ class Tries(Relay):
             return GRANTED
 
         for _ in range(_MAX_ROUNDS):
+            if (cleared := attempt.cleared) and cleared.sighting in ("", attempt.sighting):
+                if cleared.is_confirmed and (external := self._external_for(attempt)):
+                    external.track()
+                return GRANTED
             if (ruling := await self._rule(attempt)) is not AGAIN:
                 break
             await self._withdraw(attempt)
@@ -134,12 +140,7 @@ class Tries(Relay):
         return ruling
 
     async def _rule(self, attempt: Attempt) -> Ruling:
-        cleared = None if attempt.needs_handle else attempt.server.cleared()
-        if cleared and cleared.sighting in ("", attempt.sighting):
-            if cleared.is_confirmed and (external := self._external_for(attempt)):
-                external.track()
-            return GRANTED
-
+        """Asks the handle, or relays a reading."""
         began = _clock.monotonic()
         ruling = await self._rule_anew(attempt)
         spent_ms = (_clock.monotonic() - began) * 1000
@@ -302,9 +303,10 @@ class Tries(Relay):
     async def _run_script(self, attempt: Attempt, *, looks: bool = False) -> bool:
         """Returns whether the attempt has the key."""
         server = attempt.server
+        attempt.cleared = None
         if not (looks or attempt.needs_handle):
-            cleared = server.cleared()
-            looks = not cleared or bool(cleared.sighting)
+            attempt.cleared = server.cleared()
+            looks = not attempt.cleared or bool(attempt.cleared.sighting)
         flags = "s" if looks and server.mode != "off" else ""
         flags += "q" * attempt.yields + "r" * attempt.is_late + "u" * attempt.is_unique
 
