@@ -75,7 +75,7 @@ RELAYED = [version_1_client, p521_client, trusted_certificate_file, old_cipher, 
 
 
 class TlsSite(Site):
-    """A server to which the native clients cannot connect. It needs no proxy."""
+    """A server to which the native client cannot connect. It needs no proxy."""
 
     def __init__(self, stack, folder, monkeypatch, certificate, set_up):
         self.stack, self.folder, self.commands, self.skipped = stack, folder, [], 0
