@@ -33,6 +33,8 @@ class Clients(NamedTuple):
     periodic: Any
     postgres: Any
     compat: Callable[..., Any]
+    # On a server that is declared new, and can evict.
+    listed_compat: Callable[..., Any]
 
 
 class Row(NamedTuple):
@@ -72,6 +74,7 @@ ROWS = [
     ),
     Row("compat", lambda c, name: c.compat(name, timeout=TTL), "redis-py", 0.5),
     Row("compat, no timeout", lambda c, name: c.compat(name), "redis-py, no timeout", 0.25),
+    Row("compat, listed", lambda c, name: c.listed_compat(name, timeout=TTL), "redis-py", 0.25),
     Row("PostgreSQL", lambda c, name: c.postgres.lock(name), "psycopg", 0.3),
 ]
 
@@ -79,12 +82,15 @@ ROWS = [
 def clients_of(package: ModuleType, postgres: str, stack: ExitStack) -> Clients:
     url = stack.enter_context(servers.redis()).url
     client = stack.enter_context(redis.Redis.from_url(url))
+    cache = servers.master("--maxmemory", "64mb", "--maxmemory-policy", "volatile-lru")
+    cache_client = stack.enter_context(redis.Redis.from_url(stack.enter_context(cache).url))
     compat = importlib.import_module(f"{package.__name__}.compat")
     return Clients(
         stack.enter_context(package.Redlock(url)),
         stack.enter_context(package.Redlock(stack.enter_context(servers.master()).url)),
         stack.enter_context(package.Redlock(postgres)),
         functools.partial(client.lock, lock_class=compat.Lock),
+        functools.partial(cache_client.lock, lock_class=compat.Lock),
     )
 
 
