@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// A lock on the only master, whose key the caller has set through another connection.
 ///
-/// Its futures are cancel safe, and fail only if the handle has ended or was built before a fork.
+/// Its futures fail only if the handle has ended or was built before a fork.
 pub struct ExternalLock {
     engine: Arc<EngineHandle>,
     state: Arc<LockState>,
@@ -38,6 +38,9 @@ impl ExternalLock {
     }
 
     /// Says whether the grant counts. If it may, the handle objects to the lock's loss from now on.
+    ///
+    /// # Cancel safety
+    /// Once the future has been polled, the request is carried out.
     pub async fn confirm(&self) -> Result<Confirmation, Error> {
         let (lock, token) = (Arc::clone(&self.state), self.token.clone());
         self.state.core.confirm_external(lock, token).await
@@ -55,6 +58,9 @@ impl ExternalLock {
     }
 
     /// Tells the handle that the key's TTL has changed. If that fails, an entry keeps its deadline.
+    ///
+    /// # Cancel safety
+    /// Once the future has been polled, the request is carried out.
     pub async fn follow(&self) -> Result<(), Error> {
         let followed = self.state.core.follow_external(Arc::clone(&self.state));
         followed.await.map(drop)
@@ -66,6 +72,9 @@ impl ExternalLock {
     }
 
     /// Removes the token's entry from the ledger. If that fails, the entry is left to expire.
+    ///
+    /// # Cancel safety
+    /// Once the future has been polled, the request is carried out.
     pub async fn unlist(&self) -> Result<(), Error> {
         let unlisted = self.state.core.unlist_external(Arc::clone(&self.state));
         unlisted.await.map(drop)

@@ -171,6 +171,22 @@ def test_lock_that_no_ledger_lists_gets_no_ttl(has_ledger, caplog):
     assert caplog.text.count("never expires") == (not has_ledger)
 
 
+def test_rival_that_sleeps_through_the_roll_call_of_a_new_ledger_stays_out():
+    def is_over():
+        since = client.hget(LEDGER, "quorumlock:since")
+        return client.hexists(LEDGER, "k") and int(since) / 1e6 + 2.1 < time.time()
+
+    class Paused(compat.Lock):
+        def do_acquire(self, token):
+            is_set = super().do_acquire(token)
+            servers.wait_until(is_over)
+            return is_set
+
+    with cache("allkeys-lru") as (_, client), client.lock("k", 50, raise_on_release_error=False):
+        client.delete("k", LEDGER)
+        assert not Paused(client, "k", timeout=50).acquire(blocking=False)
+
+
 def test_rival_without_a_native_client_respects_the_ledger(monkeypatch):
     with cache() as (server, client), client.lock("k", raise_on_release_error=False):
         evict(client)

@@ -94,15 +94,15 @@ def test_proxy_that_names_its_only_server_keeps_the_quarantine(monkeypatch):
 
 
 def test_restart_between_a_script_and_info_is_not_taken_for_a_proxy(site, monkeypatch, caplog):  # noqa: F811
-    relay = _relay.Relay._relay
+    relay = _relay.Judge._relay
 
     def restart_first(*arguments):
-        monkeypatch.setattr(_relay.Relay, "_relay", relay)
+        monkeypatch.setattr(_relay.Judge, "_relay", relay)
         site.restart()
         return relay(*arguments)
 
     with acl("-eval")(site):
         assert site.is_granted()
-        monkeypatch.setattr(_relay.Relay, "_relay", restart_first)
+        monkeypatch.setattr(_relay.Judge, "_relay", restart_first)
         assert not site.is_granted(after=60)
     assert "unnoticed" not in caplog.text

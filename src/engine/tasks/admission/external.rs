@@ -14,7 +14,7 @@ use super::{AdmissionDriver, State};
 use crate::engine::shared::{Confirmation, LockState, Recollection, Ruling};
 use crate::master::commands::ledger;
 use crate::master::commands::parse::{self, into_result};
-use crate::master::{AdmissionCheck, Fault, Key, ask, eviction};
+use crate::master::{AdmissionCheck, Fault, FaultKind, Key, ask, eviction, server_time};
 use crate::quorum::{Eviction, Known, Moment, Verdict};
 use crate::sys::clock;
 use futures_util::StreamExt;
@@ -140,8 +140,15 @@ impl AdmissionDriver {
         let ledger = self.ledger().filter(|_| may_grant);
         let entry = (ledger.as_ref()).and_then(|ledger| entry_for(lock, ledger, clock::now()));
 
+        // If the ledger was evicted too, a holder may have entered its lock since the key was set.
+        let evictable = self.engine.links()[MASTER].ledger.evictable_key().cloned();
+        let reread = evictable.filter(|_| may_grant);
+        let keys = lock.claim.keys.as_slice();
+        let mut commands =
+            Vec::from_iter(reread.iter().flat_map(|it| ledger::read_entries(keys, it)));
+
         // An extension also shows that the ACL lets the watchdog do its work.
-        let mut commands = Vec::from_iter(entry);
+        commands.extend(entry);
         commands.push(match lock.is_watched() {
             true => (lock.claim).extension(lock.lease().ttl_ms(), ledger.as_deref()),
             false => ask(&[b"GET", lock.claim.keys.first()]),
@@ -153,7 +160,13 @@ impl AdmissionDriver {
             return Ok(None);
         }
         let found = into_result(replies.pop())?;
-        into_result(replies.pop().or(Some(Value::Nil)))?;
+        into_result(replies.last().cloned().or(Some(Value::Nil)))?;
+        if let [time, entries, ..] = &replies[..]
+            && lists_another(time, entries, token)
+        {
+            let fault = Fault::with_detail(FaultKind::NotAdmitted, "its ledger keeps changing");
+            return Ok(Some(Ruling::RollCall(Duration::ZERO, fault)));
+        }
 
         let is_ours = found == Value::Int(1) || parse::bytes(&found) == Some(token);
         Ok(Some(if is_ours { ruling } else { Ruling::Missing }))
@@ -247,7 +260,7 @@ impl State {
                 Ruling::RollCall(now.until(end), fault)
             }
             Verdict::Undecided { .. } => Ruling::Refused(fault),
-            Verdict::QuarantinedUntil(end) if end > now => Ruling::Refused(fault),
+            Verdict::QuarantinedUntil(end) if now < end => Ruling::Refused(fault),
             _ => Ruling::Unjudged(fault),
         }
     }
@@ -270,4 +283,11 @@ fn entry_for(lock: &LockState, ledger: &[u8], now: Moment) -> Option<Cmd> {
         ledger::Action::Keep,
         ledger,
     ))
+}
+
+/// Takes the replies to [`ledger::read_entries`] for one key.
+fn lists_another(time: &Value, entries: &Value, token: &[u8]) -> bool {
+    let now = server_time(time);
+    let mut entries = ledger::entries(parse::text(entries).unwrap_or_default());
+    entries.any(|(holder, deadline)| holder.as_bytes() != token && Some(deadline) > now)
 }

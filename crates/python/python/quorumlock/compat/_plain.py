@@ -28,7 +28,7 @@ from .._options._request import LockOptions, Request
 from .._stack import _statement
 from . import _try
 from ._server import Ruling, Server
-from ._try import Attempt, Tries
+from ._try import Attempt, _Tries
 
 T = TypeVar("T")
 
@@ -45,7 +45,7 @@ _QUARANTINE_POLL_SECONDS = 0.25
 _ROLL_CALL_SECONDS = 6
 
 
-class _PlainLock(Tries):
+class _PlainLock(_Tries):
     """The base of `BaseLock`, which sets these attributes."""
 
     _server: Server | None

@@ -20,8 +20,8 @@ _RECORDS = _MARKER, "quorumlock:lineage", "quorumlock:cause"
 _NO_INFO = Ruling(UNWATCHED, "INFO is forbidden, or does not identify its process")
 
 
-class Relay:
-    """The base of `_PlainLock`."""
+class Judge:
+    """The base of `_Tries`."""
 
     redis: Any
     name: Any

@@ -25,7 +25,7 @@ from .._errors import Error
 from .._native import ExternalLock, Operation, Recollection
 from .._runtime import _clock
 from . import _mirror, _script
-from ._relay import Relay
+from ._relay import Judge
 from ._server import AGAIN, BUSY, GRANTED, UNWATCHED, Cleared, Ruling, Server
 
 T = TypeVar("T")
@@ -95,7 +95,7 @@ class Attempt:
 current: ContextVar[Attempt | None] = ContextVar("quorumlock.attempt", default=None)
 
 
-class Tries(Relay):
+class _Tries(Judge):
     """The base of `_PlainLock`."""
 
     # The redis-py class that the subclass replaces.
