@@ -171,6 +171,19 @@ def test_lock_that_no_ledger_lists_gets_no_ttl(has_ledger, caplog):
     assert caplog.text.count("never expires") == (not has_ledger)
 
 
+@pytest.mark.parametrize(
+    ("limit", "policy"), [("0", "volatile-lru"), ("8mb", "noeviction"), ("8mb", "allkeys-lru")]
+)
+def test_watchdog_keeps_its_ttl_where_that_adds_no_risk(limit, policy, caplog):
+    with servers.master("--maxmemory", limit, "--maxmemory-policy", policy) as server:
+        with compat.Redis.from_url(server.url) as client:
+            lock = client.lock("k")
+            assert lock.acquire() and client.ttl("k") > 0
+            assert not client.hexists(LEDGER, "k") and not heartbeats(client)
+            lock.release()
+    assert not caplog.messages
+
+
 def test_rival_that_sleeps_through_the_roll_call_of_a_new_ledger_stays_out():
     def is_over():
         since = client.hget(LEDGER, "quorumlock:since")
