@@ -10,6 +10,7 @@ pub use crate::lock::ExternalLock;
 pub use crate::lock::settings;
 pub use crate::master::commands::entry::Removed;
 pub use crate::master::commands::ledger::LEDGER_ACL;
+pub use crate::master::restart::roll::ROLL_ACL;
 pub use crate::master::{Reason, Text, keyspace, layout};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::front_ends::*;

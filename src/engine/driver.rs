@@ -144,6 +144,8 @@ impl Driver {
             });
         }
         guarded(&mut || {
+            engine.review_external_locks(now);
+
             // Replies go before deadlines, so that those that arrived in time count.
             self.client().advance(now);
             if let Some(expired) = expired {
@@ -157,6 +159,10 @@ impl Driver {
                     Event::Recheck(master) => self.tasks.admission.recheck_admission(master),
                     Event::Restore(acquire) => self.tasks.restore(acquire, now),
                     Event::RollCall(clock) => engine.publish_roll_calls(clock),
+                    Event::DeniedExtension(denial) => self.tasks.review_extension(denial),
+                    Event::DeniedRelease(lock, at, report, caller) => {
+                        self.tasks.review_release(lock, at, report, caller);
+                    }
                 }
             }
         });

@@ -349,14 +349,14 @@ impl Guard {
         parts
     }
 
-    /// Ends the hold without a request, because the caller has deleted the key itself.
+    /// Ends the hold without a request, because the caller has deleted the key or taken it over.
     #[doc(hidden)]
     pub fn mark_released(&self) {
         if !self.state().core.is_forked()
             && self.released.set(Released::WasOurs).is_ok()
             && self.leave() == Left::Last
         {
-            self.state().detach();
+            self.state().end_quietly();
         }
     }
 

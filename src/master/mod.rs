@@ -34,7 +34,7 @@ pub(crate) use memory::{Front, Snapshot, Stream, script_name};
 pub(crate) use memory::{Memory, Route};
 pub use net::address::MasterAddress;
 use net::address::same_address;
-pub(crate) use net::connect::{Connected, probe_delete_command};
+pub(crate) use net::connect::{Connected, Extras, probe_delete_command};
 pub(crate) use net::endpoint::Endpoint;
 pub(crate) use net::subscriber::{Push, Subscriber};
 pub(crate) use quoted::Quoted;

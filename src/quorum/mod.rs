@@ -116,10 +116,11 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 #[doc(hidden)]
 pub use self::{
     admission::{
-        Admission, AdmissionConfig, Asked, Full, HOLD_CHECK, Identity, InvalidMarker, Known,
-        MARKER_KEY, Marker, MarkerEditor, MarkerError, MarkerState, MarkerStatus, Observation,
-        Order, Origin, ROLL_CALL, Reading, Remembered, RestartPolicy, Rules, RunId, ServerFacts,
-        ServerTime, Verdict, View, Write,
+        Admission, AdmissionConfig, Asked, Attendance, Awaited, Channel, Full, HOLD_CHECK,
+        Identity, InvalidMarker, Known, Linger, MARKER_KEY, Marker, MarkerEditor, MarkerError,
+        MarkerState, MarkerStatus, Observation, Order, Origin, Postponed, Presence, ROLL_CALL,
+        Reading, Remembered, RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Trace, Verdict,
+        View, Write,
     },
     attempt::{Attempt, Transmit},
     cleanup::CleanupQueue,

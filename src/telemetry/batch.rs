@@ -101,6 +101,9 @@ impl Batch {
             Event::Released { answer, .. } => {
                 self.count(&metric::RELEASES, [answer_label(*answer).into()]);
             }
+            Event::PutBack { locks } => {
+                self.series(&metric::PUT_BACK, None, []).count += *locks as u64
+            }
             Event::MayRepeat { .. } => self.count(&metric::FENCES_MAY_REPEAT, []),
             Event::MasterFault { master, kind } => {
                 self.count_for(&metric::MASTER_FAULTS, addresses, *master, *kind);

@@ -195,6 +195,8 @@ pub(super) enum Event {
     Erratic { master: usize },
     /// Its replies are prompt again.
     NoLongerErratic { master: usize },
+    /// Locks were put back after a flush. A notice says so too.
+    PutBack { locks: usize },
     /// No quorum has acknowledged a release.
     UnconfirmedRelease {
         subject: Subject,

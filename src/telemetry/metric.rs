@@ -67,6 +67,8 @@ metrics! {
         "Locks that were lost while held, by reason.";
     LOST_LATE_SECONDS = "quorumlock_lost_late_seconds", [], SECONDS,
         "Delay of expiry notifications past their scheduled time.";
+    PUT_BACK = "quorumlock_put_back_total", [], COUNTER,
+        "Held locks whose keys were put back after a flush.";
     RELEASES = "quorumlock_releases_total", ["answer"], COUNTER,
         "Releases, by result.";
     FENCES_MAY_REPEAT = "quorumlock_fences_may_repeat_total", [], COUNTER,

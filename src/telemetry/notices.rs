@@ -1,4 +1,4 @@
-//! Rare warnings about the deployment, each given once by a handle.
+//! Rare warnings about the deployment, most of them given once by a handle.
 //!
 //! They are events, and are also kept for the command and for Python, which have no subscriber.
 
@@ -17,10 +17,28 @@ pub(super) struct Notices {
 
 impl Telemetry {
     pub(crate) fn notice(&self, text: String) {
-        let mut notices = lock(&self.notices);
-        if notices.given.contains(&text) {
-            return;
+        let is_new = !lock(&self.notices).given.contains(&text);
+        if is_new {
+            self.give(text);
         }
+    }
+
+    /// Reports each time that locks are put back, since that can hide a rival that ignores roll calls.
+    pub(crate) fn count_put_back(&self, locks: usize) {
+        let noun = match locks {
+            0 => return,
+            1 => "lock",
+            _ => "locks",
+        };
+        self.record(Level::Warning, || Event::PutBack { locks });
+        self.give(format!(
+            "the server has lost its keys, as in a flush; this client has put {locks} held {noun} \
+             back. A database number of their own spares locks every FLUSHDB"
+        ));
+    }
+
+    fn give(&self, text: String) {
+        let mut notices = lock(&self.notices);
         if notices.given.len() == MAX_KEPT {
             *notices = Notices::default();
         }

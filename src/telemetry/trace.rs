@@ -141,7 +141,7 @@ pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
             let master = &*addresses[*master];
             info!(target: TARGET, parent: ROOT, master, "master has recovered");
         }
-        Event::MasterFault { .. } | Event::Job { .. } => {}
+        Event::MasterFault { .. } | Event::Job { .. } | Event::PutBack { .. } => {}
         Event::PastTtl { subject, held } => {
             let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
             let held_ms = millis(*held);

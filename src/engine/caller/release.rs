@@ -28,9 +28,20 @@ impl LockState {
 
     /// Ends the hold without deleting anything, for another process to adopt the lock.
     pub(crate) fn detach(self: &Arc<Self>) {
+        // The hold ends on this thread, before the engine has left its trace.
+        self.core.unlisted_holds.fetch_add(1, Ordering::SeqCst);
+        self.end_with(Request::Detach);
+    }
+
+    /// Ends the hold of a lock whose keys the caller looks after from now on.
+    pub(crate) fn end_quietly(self: &Arc<Self>) {
+        self.end_with(Request::Forget);
+    }
+
+    fn end_with(self: &Arc<Self>, request: fn(Arc<Self>) -> Request) {
         self.claim.detached.store(true, Ordering::Relaxed);
         self.end();
-        self.core.send(Request::Detach(Arc::clone(self)));
+        self.core.send(request(Arc::clone(self)));
         self.leave_queue();
     }
 }

@@ -23,7 +23,7 @@ use crate::master::{
     AdmissionCheck, Confirmation, DeleteCommand, EvictionWatch, Fault, Key, NotifyMode, Survey,
     merge,
 };
-use crate::quorum::{Deletion, Extension, Moment, Raised, RivalVerdict};
+use crate::quorum::{Channel, Deletion, Extension, Moment, Raised, RivalVerdict};
 use futures_channel::mpsc::UnboundedSender;
 use redis::{Cmd, Pipeline, Value};
 use std::sync::Arc;
@@ -82,6 +82,10 @@ pub(crate) enum Command {
     Raise(Box<Cmd>),
     /// Raises fencing counters in the background, after the grant.
     Spread(Box<Cmd>),
+    /// Subscribes to this channel, or unsubscribes.
+    Subscription(Box<Cmd>, Channel),
+    /// Loads a script that stands for a lock. It is answered like `Many`.
+    Trace(Vec<Cmd>),
     One(Box<Cmd>),
     /// Answered by an array, with each error in its command's position.
     Many(Vec<Cmd>),
@@ -172,6 +176,8 @@ impl Request {
             Command::Raise(_)
             | Command::Read(_)
             | Command::Spread(_)
+            | Command::Subscription(..)
+            | Command::Trace(_)
             | Command::One(_)
             | Command::Many(_)
             | Command::Checked(..) => None,
@@ -233,12 +239,7 @@ impl Request {
             Command::Acquire { claim, .. } => {
                 Reply::Acquired(claim.primitive.parse(&result, &claim.keys))
             }
-            Command::Recreate { claim, .. } if !claim.kind.owns_keys() => {
-                Reply::Acquired(parse::joined(&result, &claim.keys))
-            }
-            Command::Recreate { claim, .. } => {
-                Reply::Acquired(parse::acquired(&result, &claim.keys))
-            }
+            Command::Recreate { claim, .. } => Reply::Acquired(claim.parse_recreation(&result)),
             Command::Extend { .. } => Reply::Extended(parse::extend(&result)),
             Command::Delete { .. } => Reply::Deleted(parse::delete(&result)),
             Command::Raise(_) => Reply::Raised(parse::raised(&result)),
@@ -247,6 +248,8 @@ impl Request {
             | Command::Relist { .. }
             | Command::Unlist { .. }
             | Command::Read(_)
+            | Command::Subscription(..)
+            | Command::Trace(_)
             | Command::One(_)
             | Command::Many(_)
             | Command::Checked(..) => Reply::Number(result.map(|value| match value {
@@ -258,7 +261,7 @@ impl Request {
 
     /// Whether both certainly encode to the same commands.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        use Command::{Acquire, Delete, Extend, One, Record, Recreate, Unlist};
+        use Command::{Acquire, Delete, Extend, One, Record, Recreate, Subscription, Unlist};
         let same_check = match (self.check(), other.check()) {
             (Some(check), Some(other)) => check.encodes_like(other),
             (check, other) => check.is_none() && other.is_none(),
@@ -270,7 +273,9 @@ impl Request {
             (Delete { notify, .. }, Delete { notify: other, .. }) => notify == other,
             (Unlist { ledger, .. }, Unlist { ledger: other, .. }) => ledger == other,
             (Record(_), Record(_)) => true,
-            (One(cmd), One(other)) => cmd.args_iter().eq(other.args_iter()),
+            (One(cmd), One(other)) | (Subscription(cmd, _), Subscription(other, _)) => {
+                cmd.args_iter().eq(other.args_iter())
+            }
             _ => false,
         };
         same_arguments
@@ -306,6 +311,8 @@ impl Request {
             | Command::Relist { .. }
             | Command::Unlist { .. }
             | Command::Delete { .. }
+            | Command::Subscription(..)
+            | Command::Trace(_)
             | Command::Record(_) => false,
         }
     }
@@ -413,8 +420,11 @@ impl Request {
                 let record = claim.record.get().map(|record| &**record);
                 holder::sync(&claim.keys, &claim.token, record)
             }
-            Command::Raise(cmd) | Command::Spread(cmd) | Command::One(cmd) => Cmd::clone(cmd),
-            Command::Many(cmds) | Command::Checked(cmds, _) => {
+            Command::Raise(cmd)
+            | Command::Spread(cmd)
+            | Command::Subscription(cmd, _)
+            | Command::One(cmd) => Cmd::clone(cmd),
+            Command::Many(cmds) | Command::Checked(cmds, _) | Command::Trace(cmds) => {
                 return out.extend_from_slice(cmds);
             }
         };
@@ -426,7 +436,7 @@ impl Request {
         if let Some(held) = &self.held {
             return Ok(held.reply.clone());
         }
-        if let Command::Many(_) | Command::Checked(..) = self.command {
+        if let Command::Many(_) | Command::Checked(..) | Command::Trace(_) = self.command {
             return Ok(Value::Array(values.collect()));
         }
         if let Command::Read(keys) = &self.command {

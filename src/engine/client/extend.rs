@@ -11,9 +11,50 @@ use crate::master::{Fault, FaultKind};
 use crate::quorum::{ExtendOutcome, ExtendRound, Extension, Hold, Members, Moment};
 use crate::telemetry::By;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// An extension that the sole master has denied. Its keys may only have been flushed.
+pub(crate) struct Denial {
+    extend: Extend,
+    outcome: ExtendOutcome,
+    answers: Vec<Answer>,
+    put_back_in: u64,
+}
+
+impl Denial {
+    /// Returns the extension if it is to be repeated.
+    pub(super) fn resolve(mut self, cx: &mut Context, now: Moment) -> Option<Extend> {
+        let lock = &self.extend.lock;
+        let is_back = ![self.put_back_in, u64::MAX].contains(&lock.claim.put_back_in.load(Relaxed));
+        if is_back && lock.is_held_at(now) {
+            return Some(self.extend);
+        }
+        conclude(&mut self.extend, self.outcome, self.answers, cx, now);
+        None
+    }
+}
+
+/// Applies an outcome to the lock, and tells the caller.
+fn conclude(
+    extend: &mut Extend,
+    outcome: ExtendOutcome,
+    answers: Vec<Answer>,
+    cx: &mut Context,
+    now: Moment,
+) {
+    let caller = extend.caller.take();
+    let by = caller.as_ref().map_or(By::Watchdog, |_| By::Hand);
+    extend.lock.handle_extension(outcome, by);
+    cx.watchdog.schedule(&extend.lock, now);
+    if let Some(caller) = caller {
+        drop(caller.send(Some((outcome, answers))));
+    }
+}
 
 pub(super) struct Run {
     extend: Extend,
+    /// The claim's field of that name when this round began.
+    put_back_in: u64,
     round: ExtendRound,
     began: Moment,
     requests: Requests,
@@ -39,6 +80,12 @@ impl Run {
         claim.current.take();
         let catching_up = claim.catching_up.take();
 
+        // A lock is adopted by an extension, before its caller has it. Only a socket that has read a
+        // membership knows that its keys are not from before a loss.
+        let is_adopted = extend.caller.is_some() && !extend.lock.is_active();
+        let admitted = cx.links.voters(now);
+        cx.attend(|link| !is_adopted || admitted.contains(link.index), now);
+
         let mut requests = Requests::new(id, cx.quorum_config.timeout_for(extend.lease.ttl()));
         let mut unadmitted = Vec::new();
         for master in 0..cx.quorum_config.masters {
@@ -59,8 +106,7 @@ impl Run {
             requests.send(&mut cx.links[master], command, Replay::Always);
         }
 
-        // A lock is adopted by an extension, before its caller has it.
-        if extend.caller.is_some() && !extend.lock.is_active() {
+        if is_adopted {
             cx.holds.add(&extend.lock, now);
         }
 
@@ -68,6 +114,7 @@ impl Run {
         cx.sync_record(claim);
         Self {
             round: ExtendRound::begin(&cx.quorum_config, &extend.lease, now),
+            put_back_in: claim.put_back_in.load(Relaxed),
             extend,
             began: now,
             requests,
@@ -94,9 +141,24 @@ impl Run {
         }));
         self.record_answers(now);
 
-        let caller = self.extend.caller.take();
-        let by = caller.as_ref().map_or(By::Watchdog, |_| By::Hand);
-        let is_retried = by == By::Watchdog && !self.extend.lock.claim.is_ended();
+        let answers = self.extend.caller.is_some().then(|| self.answers(now));
+        let lock = &self.extend.lock;
+        if matches!(outcome, ExtendOutcome::NotOurs { .. }) && lock.is_active() && cx.may_restore()
+        {
+            let extend = Extend {
+                lock: Arc::clone(lock),
+                lease: self.extend.lease,
+                caller: self.extend.caller.take(),
+            };
+            return cx.events.push_back(Event::DeniedExtension(Denial {
+                extend,
+                outcome,
+                answers: answers.unwrap_or_default(),
+                put_back_in: self.put_back_in,
+            }));
+        }
+
+        let is_retried = self.extend.caller.is_none() && !lock.claim.is_ended();
         if is_retried && outcome == ExtendOutcome::Unsure {
             // Our own load may be the cause. This outlasts the retry, which is due in a twentieth.
             let retried = now
@@ -105,11 +167,13 @@ impl Run {
             cx.throttled_until = cx.throttled_until.max(retried);
         }
 
-        self.extend.lock.handle_extension(outcome, by);
-        cx.watchdog.schedule(&self.extend.lock, now);
-        if let Some(caller) = caller {
-            drop(caller.send(Some((outcome, self.answers(now)))));
-        }
+        conclude(
+            &mut self.extend,
+            outcome,
+            answers.unwrap_or_default(),
+            cx,
+            now,
+        );
     }
 
     /// Sends the key to each master that has reported it missing.

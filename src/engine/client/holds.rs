@@ -1,4 +1,4 @@
-//! The locks on which the handle's callers still rely, for its objection to a roll call.
+//! The locks on which the handle's callers still rely, which a roll call must wait for.
 //!
 //! Unlike the watchdog's timetable, this keeps a lost lock until its guard is gone or its validity
 //! has ended. The work under it may not have stopped yet.
@@ -30,6 +30,15 @@ impl Holds {
     pub(super) fn retain(&mut self, lock: Arc<LockState>, now: Moment) {
         while (self.retained.pop_front_if(|lock| !lock.is_relied_on(now))).is_some() {}
         self.retained.push_back(lock);
+    }
+
+    /// Whether a caller relies on any lock.
+    pub(super) fn has_any(&mut self, now: Moment) -> bool {
+        let is_relied_on = |(_, lock): &(_, Weak<LockState>)| {
+            lock.upgrade().is_some_and(|lock| lock.is_relied_on(now))
+        };
+        while (self.locks.pop_if(|(_, lock)| lock.strong_count() == 0)).is_some() {}
+        self.locks.iter().rev().any(is_relied_on)
     }
 
     /// Each lock with the moment of its grant, the oldest first.

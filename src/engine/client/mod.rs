@@ -18,6 +18,7 @@ mod holds;
 mod link;
 mod links;
 mod operations;
+mod presence;
 mod release;
 mod revalidation;
 mod roll_call;
@@ -26,16 +27,20 @@ mod watchdog;
 
 pub(super) use acquire::Counters;
 pub(super) use batch::{Command, Encoded, Replay, ReplyTo, Responder};
+pub(super) use extend::Denial;
 pub(super) use link::{Link, Status};
 pub(super) use links::Links;
+pub(super) use presence::{Attendant, Stay};
 pub(super) use voter::Voter;
 
 use crate::engine::shared::{
-    Acquire, Advisory, Claim, DisabledFeature, Extend, LockFactory, LockState, Request, Settings,
+    Acquire, Advisory, Claim, DisabledFeature, Extend, LockFactory, LockState, Report, Request,
+    Settings,
 };
 use crate::master::NotifyMode;
 use crate::quorum::{
-    Eviction, MIN_TIMEOUT, Members, Moment, QuorumConfig, RollCallClock, RttEstimator,
+    Eviction, HOLD_CHECK, Linger, MIN_TIMEOUT, Members, Moment, QuorumConfig, RollCallClock,
+    RttEstimator,
 };
 use crate::telemetry::Telemetry;
 use gate::{Gate, Work};
@@ -70,6 +75,10 @@ pub(super) enum Event {
     Restore(Acquire),
     /// Publish this clock, from which callers derive their deadlines.
     RollCall(RollCallClock),
+    /// Look for a flush, then pass this to [`Client::resume_extension`].
+    DeniedExtension(Denial),
+    /// Send the report on a release that began at this moment, unless the lock was only flushed.
+    DeniedRelease(Arc<LockState>, Moment, Report, oneshot::Sender<Report>),
 }
 
 pub(crate) struct Client {
@@ -89,6 +98,7 @@ struct Context {
     links: Links,
     watchdog: Watchdog,
     holds: Holds,
+    linger: Linger,
     /// Until then, an extension is at risk: it has failed, or this thread is overloaded.
     throttled_until: Moment,
     /// The moving average of an attempt's duration.
@@ -119,6 +129,7 @@ impl Client {
                 links: Links::new(settings, advisory, telemetry, now),
                 watchdog: Watchdog::new(settings.quorum_config.masters),
                 holds: Holds::default(),
+                linger: Linger::default(),
                 throttled_until: Moment::ZERO,
                 rtt: RttEstimator::default(),
                 stale_records: VecDeque::new(),
@@ -191,7 +202,14 @@ impl Client {
                     Running::Release(release::Run::begin(id, release, lock, cx, now))
                 });
             }
-            Request::Detach(lock) => self.cx.watchdog.remove(&lock),
+            Request::Forget(lock) => self.cx.watchdog.remove(&lock),
+            Request::Detach(lock) => {
+                self.cx.watchdog.remove(&lock);
+                for link in self.cx.links.iter_mut() {
+                    link.attend_with(|it| it.handle_detached(lock.valid_until(), now));
+                }
+                lock.core.unlisted_holds.fetch_sub(1, Ordering::SeqCst);
+            }
             Request::Wake => {}
             // Its key has probably been deleted, and an evicted marker would make that look like a loss.
             Request::Retain(_) if self.cx.links[0].eviction == Eviction::AllKeys => {}
@@ -241,9 +259,53 @@ impl Client {
         counters: Option<Counters>,
         now: Moment,
     ) {
+        self.handle_request_for_lock(now, now);
         self.start(now, |id, cx| {
             Running::Acquire(acquire::Run::begin(id, acquire, counters, cx, now))
         });
+    }
+
+    /// Subscribes for a lock that is asked for `at` this moment, which for an external one may have passed.
+    pub(super) fn handle_request_for_lock(&mut self, at: Moment, now: Moment) {
+        self.cx.linger.handle_request(at);
+        // No roll call is that short, so none has passed over a recent grant.
+        self.cx.attend(|_| now.since(at) < HOLD_CHECK, now);
+    }
+
+    /// Repeats a denied extension if its keys have been put back since, and otherwise reports the loss.
+    pub(super) fn resume_extension(&mut self, denial: Denial, now: Moment) {
+        if let Some(extend) = denial.resolve(&mut self.cx, now) {
+            self.begin(Work::Extend(extend), now);
+        }
+    }
+
+    /// Whether an attempt from before `moment` may still yield a lock.
+    pub(super) fn has_undecided_attempt(&self, moment: Moment) -> bool {
+        let mut undecided = self.operations.iter().filter_map(Running::undecided_since);
+        undecided.any(|since| since <= moment)
+    }
+
+    /// Whether the handle stays subscribed for now, even without a lock.
+    pub(super) fn is_lingering(&self, now: Moment) -> bool {
+        self.cx.linger.until(now).is_some()
+    }
+
+    /// Whether a roll call must wait for this handle. A detached lock is counted before its hold ends,
+    /// so that count is read last.
+    fn may_hold(&mut self, now: Moment) -> bool {
+        self.cx.holds.has_any(now)
+            || self.has_undecided_attempt(Moment::MAX)
+            || self.cx.locks.has_unlisted_holds()
+    }
+
+    /// An idle process may be frozen at any moment, and would then hold up every roll call.
+    fn leave_if_idle(&mut self, now: Moment) {
+        let is_present = |link: &Link| link.attendant.stay().is_some();
+        if !self.is_lingering(now) && self.cx.links.iter().any(is_present) && !self.may_hold(now) {
+            for link in self.cx.links.iter_mut() {
+                link.attend_with(|it| it.leave(now));
+            }
+        }
     }
 
     /// Counts an external lock among the holds, as granted at `since`.
@@ -275,6 +337,13 @@ impl Client {
     pub(super) fn handle_connected(&mut self, master: usize, now: Moment) {
         self.cx.links[master].set_status(Status::Up, now);
         self.cx.watchdog.handle_connected(master, now);
+
+        let may_hold = self.may_hold(now);
+        if may_hold || self.is_lingering(now) {
+            let has_holds = self.cx.holds.has_any(now);
+            self.cx
+                .attend(|link| link.index != master || !has_holds, now);
+        }
     }
 
     /// Loses every lock, and fails every operation, since their state cannot be trusted any more.
@@ -318,6 +387,7 @@ impl Client {
 
         // Requests that a link has refused fail in this same turn.
         self.deliver(now);
+        self.leave_if_idle(now);
         self.cx.links.flush(now);
     }
 
@@ -353,6 +423,7 @@ impl Client {
         (self.gate.poll_timeout(now))
             .min(self.roll_calls.poll_timeout())
             .min(self.operations.poll_timeout())
+            .min(self.cx.linger.until(now).unwrap_or(Moment::MAX))
             .min(self.cx.watchdog.poll_timeout(now))
             .min(self.cx.links.poll_timeout())
     }
@@ -446,6 +517,21 @@ impl Context {
             true => THROTTLED_MARK,
             false => HIGH_WATER_MARK,
         }
+    }
+
+    /// Shows every master that the handle may hold a lock. `is_ahead` says where that precedes its grant.
+    fn attend(&mut self, is_ahead: impl Fn(&Link) -> bool, now: Moment) {
+        let until = now.plus(self.settings.admission.max_ttl);
+        for link in self.links.iter_mut() {
+            let is_ahead = is_ahead(link);
+            link.attend_with(|it| it.attend(is_ahead, until, now));
+        }
+    }
+
+    /// Whether a key that is gone may have been lost in a flush, and may be put back.
+    fn may_restore(&self) -> bool {
+        let presence = self.links[0].attendant.presence();
+        presence.is_some_and(|presence| self.settings.markers.may_restore(&presence, true))
     }
 
     fn advisory_deadline(&self, now: Moment) -> Moment {

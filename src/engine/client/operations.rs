@@ -48,6 +48,14 @@ impl Running {
         }
     }
 
+    /// When it began, if it is an attempt that may still yield a lock.
+    pub(super) fn undecided_since(&self) -> Option<Moment> {
+        match self {
+            Self::Acquire(run) => run.undecided_since(),
+            Self::Extend(_) | Self::Release(_) | Self::Advisory(_) => None,
+        }
+    }
+
     fn operation(&mut self) -> &mut dyn Operation {
         match self {
             Self::Acquire(run) => run,

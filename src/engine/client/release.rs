@@ -2,7 +2,7 @@
 
 use super::batch::{Replay, Reply};
 use super::operations::{Id, Operation};
-use super::{Context, Link};
+use super::{Context, Event, Link};
 use crate::answer::answers;
 use crate::engine::shared::{Claim, LockState, Release, Report};
 use crate::master::{Fault, NotifyMode};
@@ -17,6 +17,8 @@ pub(super) struct Run {
     /// Set if this handle held the lock.
     lock: Option<Arc<LockState>>,
     round: ReleaseRound,
+    /// When it began, if a flushed key would have been put back then.
+    restorable_at: Option<Moment>,
     faults: Vec<(usize, Fault)>,
     timeout: Duration,
     deadline: Moment,
@@ -37,6 +39,7 @@ impl Run {
         let connect_by = now.plus(cx.settings.connect_timeout);
         let mut run = Self {
             claim: release.claim,
+            restorable_at: cx.may_restore().then_some(now),
             lock,
             faults: Vec::new(),
             timeout: now.until(round.deadline()),
@@ -121,7 +124,17 @@ impl Operation for Run {
             if let (ReleaseOutcome::Unconfirmed, Some(lock)) = (outcome, &self.lock) {
                 lock.warn_unconfirmed(answers.clone());
             }
-            drop(self.caller.take()?.send((outcome, answers)));
+
+            let (caller, report) = (self.caller.take()?, (outcome, answers));
+            match (outcome, self.lock.take().zip(self.restorable_at)) {
+                (ReleaseOutcome::NoLongerOurs, Some((lock, at)))
+                    if cx.may_restore() && lock.was_held_until(at) =>
+                {
+                    cx.events
+                        .push_back(Event::DeniedRelease(lock, at, report, caller));
+                }
+                _ => drop(caller.send(report)),
+            }
             return None;
         }
 

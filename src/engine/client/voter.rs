@@ -1,7 +1,7 @@
 //! Admission's verdict on one master, as an attempt applies it (R25).
 
 use crate::master::{AdmissionCheck, Fault, FaultKind, QuarantineCause, Reason};
-use crate::quorum::{InvalidMarker, Moment, Verdict};
+use crate::quorum::{Awaited, InvalidMarker, Moment, Postponed, Verdict};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,8 @@ pub(crate) struct Voter {
     pub(crate) rules_out_roll_call: bool,
     /// It waits only for the roll call of a new ledger.
     pub(crate) awaits_ledger: bool,
+    /// Set while a roll call outlasts its fixed time.
+    pub(crate) postponed: Option<Postponed>,
     /// A grant counts only if this check succeeds after it.
     pub(crate) grant_check: Option<Arc<AdmissionCheck>>,
 }
@@ -35,8 +37,14 @@ impl Voter {
         is_in_roll_call: false,
         rules_out_roll_call: false,
         awaits_ledger: false,
+        postponed: None,
         grant_check: None,
     };
+
+    /// Whether it is in a roll call that is unlikely to end soon.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.postponed.is_some_and(|it| it.is_overdue)
+    }
 
     /// Whether a grant counts.
     pub(crate) fn is_admitted(&self, now: Moment) -> bool {
@@ -62,6 +70,10 @@ impl Voter {
                 return Err(Fault::quarantined(self.cause, &detail));
             }
             Verdict::Counts | Verdict::Unwatched | Verdict::QuarantinedUntil(_) => return Ok(()),
+            Verdict::Undecided { .. } if let Some(postponed) = self.postponed => (
+                FaultKind::NotAdmitted,
+                self.explain_postponement(postponed, now),
+            ),
             Verdict::Undecided { until: None } => return Err(Fault::new(FaultKind::NotAdmitted)),
             Verdict::Undecided { until: Some(end) } if end <= now => {
                 return Err(Fault::new(FaultKind::NotAdmitted));
@@ -105,6 +117,25 @@ impl Voter {
             }
         };
         Err(Fault::with_detail(kind, detail))
+    }
+
+    fn explain_postponement(&self, postponed: Postponed, now: Moment) -> String {
+        let left = now.until(postponed.latest_end);
+        let wait = match postponed.awaited {
+            Awaited::Holders(1) => {
+                format!("up to {left:.1?} more for 1 holder that has not answered")
+            }
+            Awaited::Holders(count) => {
+                format!("up to {left:.1?} more for {count} holders that have not answered")
+            }
+            Awaited::DetachedLock => {
+                format!("another {left:.1?}, since a detached lock may be lost")
+            }
+        };
+        match self.awaits_ledger {
+            true => format!("its ledger is new, and waits {wait}"),
+            false => format!("it had no restart marker, and waits {wait}"),
+        }
     }
 
     /// Why an undecided master has to wait for the time that is `left`.

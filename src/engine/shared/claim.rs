@@ -3,9 +3,10 @@
 use super::{AcquireRequest, Core};
 use crate::error::Error;
 use crate::master::commands::ledger::heartbeat;
-use crate::master::{Keys, Primitive, primitive_for};
+use crate::master::commands::parse::{self, Acquired};
+use crate::master::{Fault, Keys, Primitive, primitive_for};
 use crate::quorum::{BadInput, Kind, Members, Token};
-use redis::Cmd;
+use redis::{Cmd, Value};
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -48,6 +49,8 @@ pub(crate) struct Claim {
     pub(in crate::engine) is_record_late: AtomicBool,
     /// Set if the lock was adopted, so that it may have a holder record that is not known here.
     pub(crate) adopted: AtomicBool,
+    /// The time of the latest roll call in which its keys were put back; 0 if none, `u64::MAX` if they never may be.
+    pub(in crate::engine) put_back_in: AtomicU64,
     max_ttl_ms: AtomicU64,
     ended: AtomicBool,
 }
@@ -116,6 +119,7 @@ impl Claim {
             record: OnceLock::new(),
             is_record_late: AtomicBool::new(false),
             adopted: AtomicBool::new(false),
+            put_back_in: AtomicU64::new(0),
             ended: AtomicBool::new(false),
         })
     }
@@ -134,6 +138,16 @@ impl Claim {
         match ledger.filter(|_| self.has_heartbeat.load(Relaxed)) {
             Some(ledger) => heartbeat(&self.keys, &self.token, ttl_ms, ledger),
             None => self.primitive.extend(&self.keys, &self.token, ttl_ms),
+        }
+    }
+
+    pub(in crate::engine) fn parse_recreation(
+        &self,
+        reply: &Result<Value, Fault>,
+    ) -> Result<Acquired, Fault> {
+        match self.kind.owns_keys() {
+            true => parse::acquired(reply, &self.keys),
+            false => parse::joined(reply, &self.keys),
         }
     }
 

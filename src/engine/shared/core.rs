@@ -14,7 +14,7 @@ use crate::sys::random;
 use crate::sys::{clock, lock};
 use crate::telemetry::Telemetry;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
@@ -48,6 +48,11 @@ pub(crate) struct Core {
     roll_calls: Mutex<RollCallClock>,
     /// The external locks that the engine has yet to count among its holds, each with its grant.
     pub(in crate::engine) untracked: Mutex<Vec<(Moment, Weak<LockState>)>>,
+    /// Whether the handle stays subscribed for now, so that the end of an external lock need not wake it.
+    pub(in crate::engine) is_lingering: AtomicBool,
+    /// The locks that are not among the holds, but for which the handle must stay subscribed and
+    /// answer no roll call: those being detached, and external ones being confirmed.
+    pub(in crate::engine) unlisted_holds: AtomicUsize,
     #[cfg(feature = "testing")]
     pub(crate) held_locks: super::held_locks::HeldLocks,
     pub(in crate::engine) requests: UnboundedSender<Message>,
@@ -81,6 +86,8 @@ impl Core {
             verdicts: Mutex::new(vec![verdict; addresses.len()]),
             addresses,
             untracked: Mutex::default(),
+            is_lingering: AtomicBool::new(false),
+            unlisted_holds: AtomicUsize::new(0),
             #[cfg(feature = "testing")]
             held_locks: Default::default(),
             requests,

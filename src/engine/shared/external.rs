@@ -7,7 +7,7 @@ use crate::master::{Fault, Keys, primitive_for};
 use crate::quorum::{Hold, Kind, Moment, Process, Remembered, Token};
 use crate::sys::{clock, lock};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 /// What becomes of a key that the caller has set.
@@ -63,6 +63,7 @@ impl Core {
         is_listed: bool,
     ) -> Result<Arc<LockState>, Error> {
         let (keys, kind) = (Keys::One(key.into()), Kind::Exclusive);
+        let is_text = str::from_utf8(token).is_ok();
         let token = Token::from_text(&String::from_utf8_lossy(token));
         let lease = self.lease(self.ttl(None))?;
 
@@ -79,7 +80,13 @@ impl Core {
             false => now.plus(ttl),
         };
         let hold = Hold::begin(lease, valid_until, is_watched, None, now);
-        Ok(Arc::new(LockState::new(self, keys, claim, hold, now)))
+        let lock = LockState::new(self, keys, claim, hold, now);
+
+        // The handle could not write that token, nor a key without an expiry.
+        if !is_text || valid_until == Moment::MAX {
+            lock.forbid_put_back();
+        }
+        Ok(Arc::new(lock))
     }
 }
 
@@ -117,9 +124,13 @@ impl LockState {
 
     /// Ends an external lock without a request, because its caller deletes the key.
     pub(crate) fn end_external(self: &Arc<Self>) {
-        match self.is_watched() {
-            true => self.detach(),
-            false => self.update(Hold::end),
+        if self.is_watched() {
+            return self.end_quietly();
+        }
+
+        self.update(Hold::end);
+        if !self.core.is_lingering.load(SeqCst) {
+            self.core.send(Request::Wake);
         }
     }
 
@@ -131,10 +142,11 @@ impl LockState {
     }
 
     /// Its caller may still be at work, or may have handed it on. The handle goes on objecting, but
-    /// not for hours, since it would never learn of a release.
+    /// not for hours, since it would never learn of a release. For that reason it puts no key back.
     pub(crate) fn abandon_external(self: &Arc<Self>) {
         let now = clock::now();
         if self.is_relied_on(now) && !self.is_watched() {
+            self.forbid_put_back();
             let limit = now.plus(self.core.settings.admission.max_ttl);
             self.expire_at(self.valid_until().min(limit));
             self.core.send(Request::Retain(Arc::clone(self)));

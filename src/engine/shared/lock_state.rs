@@ -7,7 +7,7 @@ use super::{AcquireRequest, Claim, Core};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::master::{Holder, Keys};
-use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, Moment};
+use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, Marker, Moment};
 use crate::sys::fork::leak_on_fork;
 use crate::sys::{clock, lock};
 use crate::telemetry::{By, HoldTrace};
@@ -52,6 +52,11 @@ pub(crate) struct LockFactory(Arc<Core>);
 impl LockFactory {
     pub(in crate::engine) fn new(core: &Arc<Core>) -> Self {
         Self(Arc::clone(core))
+    }
+
+    /// Whether a lock is being detached, or an external one confirmed.
+    pub(in crate::engine) fn has_unlisted_holds(&self) -> bool {
+        self.0.unlisted_holds.load(Ordering::SeqCst) > 0
     }
 
     /// `fences` are in the order of the keys. A labelled claim gets its holder record.
@@ -172,12 +177,34 @@ impl LockState {
         self.update(|hold| hold.is_held(now))
     }
 
+    /// Whether a hold that has ended at `moment` was valid until then.
+    pub(crate) fn was_held_until(&self, moment: Moment) -> bool {
+        self.update(|hold| hold.loss().is_none() && moment < hold.lose_at())
+    }
+
     /// Whether its holder may still be at work: it is within its validity, even if it is lost.
     pub(in crate::engine) fn is_relied_on(&self, now: Moment) -> bool {
         self.update(|hold| {
             let is_rolled_back = self.claim.is_ended() && hold.loss().is_none();
             !hold.is_ended() && !is_rolled_back && now < hold.valid_until()
         })
+    }
+
+    /// Whether its keys may be put back in this `roll_call`, or else in the next.
+    pub(in crate::engine) fn may_put_back(&self, roll_call: Option<Marker>) -> bool {
+        let latest = self.claim.put_back_in.load(Ordering::Relaxed);
+        latest != u64::MAX && roll_call.is_none_or(|marker| marker.since.as_millis() != latest)
+    }
+
+    pub(in crate::engine) fn handle_put_back(&self, roll_call: Marker) {
+        let since = roll_call.since.as_millis();
+        let keep_ban = |latest| (latest != u64::MAX).then_some(since);
+        let _banned =
+            (self.claim.put_back_in).try_update(Ordering::Relaxed, Ordering::Relaxed, keep_ban);
+    }
+
+    pub(in crate::engine) fn forbid_put_back(&self) {
+        self.claim.put_back_in.store(u64::MAX, Ordering::Relaxed);
     }
 
     pub(crate) fn remaining(&self) -> Duration {

@@ -107,6 +107,8 @@ queries! {
     DeletePeriod = delete_period(key: Key, read: Vec<StoredPeriod>) -> Vec<Answer>;
     ConfirmExternal = confirm_external(lock: Arc<LockState>, token: Vec<u8>) -> Confirmation;
     FollowExternal = follow_external(lock: Arc<LockState>) -> Result<(), Fault>;
+    /// Whether a lock that has ended without its key would have got that back.
+    WasOnlyFlushed = was_only_flushed(lock: Arc<LockState>, ended_at: Moment) -> bool;
     UnlistExternal = unlist_external(lock: Arc<LockState>) -> Result<(), Fault>;
     Diagnose = diagnose(policy: RestartPolicy) -> Vec<Diagnosis>;
     Admit = admit(masters: Members) -> Vec<Answer>;

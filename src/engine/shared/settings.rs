@@ -1,7 +1,9 @@
 //! A handle's settings.
 
 use crate::master::Group;
-use crate::quorum::{AdmissionConfig, MarkerEditor, QuorumConfig, Retry, RollCallClock};
+use crate::quorum::{
+    AdmissionConfig, MarkerEditor, QuorumConfig, RestartPolicy, Retry, RollCallClock,
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +37,14 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Whether the handle shows its locks to roll calls, and answers them.
+    pub(crate) fn takes_roll_calls(&self) -> bool {
+        matches!(
+            self.admission.policy,
+            RestartPolicy::Usual | RestartPolicy::Strict
+        )
+    }
+
     /// A clock that has not run yet. The readings before a roll call get as long as those of a connect.
     pub(crate) fn roll_call_clock(&self) -> RollCallClock {
         RollCallClock::new(self.roll_call_limit(), self.connect_timeout)

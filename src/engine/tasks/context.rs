@@ -3,21 +3,25 @@
 use super::replies::Replies;
 use crate::answer::Answer;
 use crate::engine::client::{
-    Client, Command, Counters, Encoded, Link, Links, Replay, ReplyTo, Status, Voter,
+    Attendant, Client, Command, Counters, Denial, Encoded, Link, Links, Replay, ReplyTo, Status,
+    Stay, Voter,
 };
 use crate::engine::shared::{Acquire, Claim, Core, LockState, until};
+use crate::master::restart::roll::Roll;
 use crate::master::{
     Connected, DeleteCommand, Endpoint, Fault, FaultKind, Floors, Group, NotifyMode,
 };
-use crate::quorum::{Members, Moment, QuorumConfig, RollCallClock};
+use crate::quorum::{Channel, Members, Moment, QuorumConfig, RollCallClock};
 use crate::sys::{clock, lock};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use redis::{Cmd, Value};
 use std::cell::{Cell, Ref, RefCell, RefMut};
+use std::mem::DropGuard;
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -147,10 +151,48 @@ impl TaskContext {
     fn track_earlier_locks(&self) {
         let untracked = std::mem::take(&mut *lock(&self.core.untracked));
         for (since, lock) in untracked {
+            self.client().handle_request_for_lock(since, clock::now());
             if let Some(lock) = lock.upgrade() {
                 self.client().track(&lock, since);
             }
         }
+    }
+
+    /// Subscribes for an external lock, and stays subscribed at least until the guard is dropped.
+    pub(super) fn ask_externally(&self) -> impl Sized {
+        let now = clock::now();
+        self.client().handle_request_for_lock(now, now);
+        self.core.unlisted_holds.fetch_add(1, SeqCst);
+        DropGuard::new((), |()| {
+            self.core.unlisted_holds.fetch_sub(1, SeqCst);
+            self.changed.notify_one();
+        })
+    }
+
+    /// Brings the holds up to date before a turn that may unsubscribe. Until then, callers wake nobody.
+    pub(crate) fn review_external_locks(&self, now: Moment) {
+        let is_lingering = || self.client.borrow().is_lingering(now);
+        if self.core.settings.is_external {
+            if !is_lingering() {
+                self.track_earlier_locks();
+            }
+            self.core.is_lingering.store(is_lingering(), SeqCst);
+        }
+    }
+
+    pub(super) fn attendant(&self, master: usize, change: impl FnOnce(&mut Attendant)) {
+        self.link(master).attend_with(change);
+    }
+
+    /// Answers a roll call, unless a lock is not among the holds that were examined.
+    pub(super) fn answer(&self, master: usize, stay: Stay, channel: Channel) {
+        if self.core.unlisted_holds.load(SeqCst) == 0 {
+            self.attendant(master, |it| it.answer(stay, channel, clock::now()));
+        }
+    }
+
+    pub(super) fn resume_extension(&self, denial: Denial) {
+        self.client().resume_extension(denial, clock::now());
     }
 
     pub(super) fn handle_close(&self) {
@@ -172,6 +214,15 @@ impl TaskContext {
 
     pub(super) fn has_pending_advisory(&self) -> bool {
         self.client.borrow().has_pending_advisory()
+    }
+
+    pub(super) fn has_undecided_attempt(&self, before: Moment) -> bool {
+        self.client.borrow().has_undecided_attempt(before)
+    }
+
+    /// The roll of `master`, if its socket may subscribe and count.
+    pub(super) fn roll(&self, master: usize) -> Option<Roll> {
+        self.links()[master].attendant.roll().cloned()
     }
 
     pub(super) fn links(&self) -> Ref<'_, Links> {

@@ -27,9 +27,9 @@ pub(crate) use admission::judge_relayed;
 pub(super) use context::TaskContext;
 pub(crate) use period::period_replies;
 
-use crate::engine::client::Link;
-use crate::engine::shared::{Acquire, PendingCleanup, Query, until};
-use crate::quorum::{Members, Moment};
+use crate::engine::client::{Denial, Link};
+use crate::engine::shared::{Acquire, LockState, PendingCleanup, Query, Report, until};
+use crate::quorum::{Members, Moment, ReleaseOutcome};
 use crate::sys::clock;
 use admission::AdmissionDriver;
 use futures_util::FutureExt;
@@ -37,6 +37,7 @@ use maintenance::Maintenance;
 use repair::Repairs;
 use restore::Restorer;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use subscriber::Subscriptions;
 use supervisor::Supervisor;
@@ -109,6 +110,30 @@ impl Tasks {
         }
     }
 
+    /// Lets a denied extension wait until its keys are back, if they were only flushed.
+    pub(super) fn review_extension(self: &Rc<Self>, denial: Denial) {
+        self.spawn(async |tasks| {
+            tasks.admission.check_for_flush().await;
+            tasks.engine.resume_extension(denial);
+        });
+    }
+
+    /// Turns the `report` on a denied release into a success, if the lock's keys were only flushed.
+    pub(super) fn review_release(
+        self: &Rc<Self>,
+        lock: Arc<LockState>,
+        began: Moment,
+        report: Report,
+        caller: oneshot::Sender<Report>,
+    ) {
+        self.reply(caller, async move |tasks| {
+            match tasks.admission.was_only_flushed(lock, began).await {
+                true => (ReleaseOutcome::WasOurs, Vec::new()),
+                false => report,
+            }
+        });
+    }
+
     /// Starts the task that answers `query`.
     pub(super) fn answer(self: &Rc<Self>, query: Query) {
         macro_rules! route {
@@ -142,6 +167,7 @@ impl Tasks {
             ConfirmExternal(lock, token) => tasks.admission.confirm(lock, token),
             FollowExternal(lock) => tasks.admission.follow(lock),
             UnlistExternal(lock) => tasks.admission.unlist(lock),
+            WasOnlyFlushed(lock, ended_at) => tasks.admission.was_only_flushed(lock, ended_at),
             Diagnose(policy) => tasks.maintenance.diagnose(policy),
             Admit(masters) => tasks.maintenance.admit(masters),
             SetMaxTtl(ttl) => tasks.maintenance.set_max_ttl(ttl),

@@ -15,7 +15,9 @@ use crate::config::group::Node;
 use crate::engine::client::{Command, Encoded, Replay, Status};
 use crate::engine::shared::until;
 use crate::master::commands::parse;
-use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask, links, probe_delete_command};
+use crate::master::{
+    Connected, Extras, Fault, FaultKind, NotifyMode, ask, links, probe_delete_command,
+};
 use crate::quorum::{ErrorClass, Moment, Retry, Succession};
 use crate::sys::{clock, random};
 use futures_util::future::{LocalBoxFuture, OptionFuture};
@@ -171,7 +173,11 @@ impl Supervisor {
         let group = self.engine.group(self.master);
         let endpoint = &self.engine.endpoints[self.master];
         let on_end = move || notify.notify_one();
-        let (mut connected, primary) = group.connect(endpoint, commands, timeout, on_end).await?;
+        let extras = Extras {
+            commands,
+            takes_roll_calls: self.engine.core.settings.takes_roll_calls(),
+        };
+        let (mut connected, primary) = group.connect(endpoint, extras, timeout, on_end).await?;
 
         let negotiated = ledger::negotiate(&self.engine, self.master, &connected);
         let negotiated = until(self.engine.connect_deadline(), negotiated).await;

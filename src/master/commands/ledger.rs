@@ -3,7 +3,7 @@
 //! The ledger is a hash without an expiry. Under a lock's key it has ` TOKEN:DEADLINE` for each
 //! holder, readers last, in milliseconds of the master's clock. A token may have colons, and its spaces
 //! become underscores. The field [`SINCE`] has the time of its creation in microseconds, which also
-//! identifies it.
+//! identifies it. The field [`ENDED`] repeats that ID once the ledger's roll call is over.
 //!
 //! `lua/ledger.lua` wraps the scripts of the locks, so each of those has only one definition.
 //!
@@ -24,6 +24,7 @@ use std::time::Duration;
 
 /// No lock's key can have this name, since its prefix is reserved.
 pub(crate) const SINCE: &str = "quorumlock:since";
+const ENDED: &str = "quorumlock:answered";
 
 /// The permissions that a ledger takes, beyond those of any lock.
 pub const LEDGER_ACL: &str = "+hget +hset +hdel +hscan +time ~quorumlock:ledger*";
@@ -166,8 +167,20 @@ pub(crate) fn read_id(ledger: &[u8]) -> Cmd {
 
 /// When the ledger with this ID was created.
 pub(crate) fn created_at(id: &Value) -> Option<ServerTime> {
-    let micros: u64 = parse::text(id)?.parse().ok()?;
-    Some(ServerTime::from_millis(micros / 1_000))
+    Some(time_of(parse::text(id)?.parse().ok()?))
+}
+
+pub(crate) fn time_of(id: u64) -> ServerTime {
+    ServerTime::from_millis(id / 1_000)
+}
+
+/// Reads the ID of the ledger whose roll call has ended.
+pub(crate) fn read_end(ledger: &[u8]) -> Cmd {
+    ask(&[b"HGET", ledger, ENDED.as_bytes()])
+}
+
+pub(crate) fn record_end(ledger: &[u8], id: &str) -> Cmd {
+    ask(&[b"HSET", ledger, ENDED.as_bytes(), id.as_bytes()])
 }
 
 /// Creates the ledger if it is missing, and removes some of its expired entries.

@@ -117,6 +117,10 @@ scripts! {
     MayList = "may_list",
     /// As `MaySet`, for `SCAN`.
     MayScan = "may_scan",
+    /// As `MaySet`, for the commands of `restart/roll.rs`. ARGV: a channel.
+    MayAttend = "may_attend",
+    /// Returns the server's time.
+    Time = "time",
     /// ARGV: nothing, or the expected value of the first key, new values, and optionally the expected
     /// value of the last key. Returns 1 if they were set, followed by the value of each key. A missing
     /// key reads as empty. If the first value stays, as when a link is recorded, it writes on a full

@@ -13,9 +13,8 @@ use super::Group;
 use crate::config::Topology;
 use crate::config::group::Node;
 use crate::master::net::connect::connect;
-use crate::master::{Connected, Endpoint, Fault};
+use crate::master::{Connected, Endpoint, Extras, Fault};
 use crate::sys::lock;
-use redis::Cmd;
 use std::time::Duration;
 
 impl Group {
@@ -27,7 +26,7 @@ impl Group {
     pub(crate) async fn connect(
         &self,
         endpoint: &Endpoint,
-        commands: &[Cmd],
+        extras: Extras<'_>,
         timeout: Duration,
         on_end: impl Fn() + Clone + Send + Sync + 'static,
     ) -> Result<(Connected, Option<Node>), Fault> {
@@ -35,7 +34,7 @@ impl Group {
         let primary = self.primary();
         let discovery_fault = match located {
             Ok(located) => {
-                let connected = connect(&located, self, None, commands, timeout, on_end).await?;
+                let connected = connect(&located, self, None, extras, timeout, on_end).await?;
                 if connected.objection.is_none() {
                     *lock(&self.last_primary) =
                         primary.clone().zip(connected.identity.run_id.clone());
@@ -56,7 +55,7 @@ impl Group {
 
         // The handshake refuses any other process than the one with this `run_id`.
         let endpoint = endpoint.at(&node);
-        let connecting = connect(&endpoint, self, Some(&run_id), commands, timeout, on_end);
+        let connecting = connect(&endpoint, self, Some(&run_id), extras, timeout, on_end);
         let fault = match Box::pin(connecting).await {
             Ok(connected) => match connected.objection {
                 None => return Ok((connected, primary)),

@@ -8,6 +8,7 @@ use super::ledger;
 use super::process::{Process, server_time};
 use super::scripts::{Call, run, run_batch};
 use super::store::{Answer, ErrorReply, Store, number_of};
+use crate::master::restart::roll::TRACE_PREFIX;
 use crate::quorum::{self, Moment};
 use crate::sys::clock::wall_clock;
 use redis::Value;
@@ -18,7 +19,7 @@ pub(super) type Message = (Vec<u8>, Vec<u8>);
 /// Executes a command and appends what it publishes to `messages`.
 pub(super) fn answer(
     store: &mut Store,
-    process: &Process,
+    process: &mut Process,
     now: Moment,
     words: &[Vec<u8>],
     messages: &mut Vec<Message>,
@@ -27,9 +28,14 @@ pub(super) fn answer(
     match name.as_deref().unwrap_or_default() {
         b"PING" => Ok(Value::SimpleString("PONG".to_owned())),
         b"HELLO" => Ok(hello()),
-        b"CLIENT" | b"SCRIPT" => Ok(Value::Okay),
+        b"CLIENT" => Ok(Value::Okay),
+        b"SCRIPT" => Ok(script(process, words)),
         b"INFO" => Ok(bulk(info(word(words, 1), process, now, store).into_bytes())),
         b"TIME" => Ok(time(now)),
+        b"EVAL" if word(words, 1).starts_with(TRACE_PREFIX.as_bytes()) => {
+            process.load(word(words, 1));
+            Ok(time(now))
+        }
         b"EVAL" => eval(store, words, process, now, messages),
         b"SCAN" => scan(store, words),
         b"PUBLISH" => {
@@ -69,6 +75,7 @@ fn on_keys(store: &mut Store, words: &[Vec<u8>]) -> Option<Answer> {
             .map(|ours| Value::Int(i64::from(ours && store.delete(key)))),
         b"HGET" => (store.field(key, word(words, 2)))
             .map(|value| value.map_or(Value::Nil, |value| bulk(value.to_vec()))),
+        b"HSET" => (store.set_field(key, word(words, 2), word(words, 3))).map(|()| Value::Int(1)),
         b"HDEL" => {
             (store.delete_field(key, word(words, 2))).map(|existed| Value::Int(existed.into()))
         }
@@ -85,6 +92,22 @@ fn on_keys(store: &mut Store, words: &[Vec<u8>]) -> Option<Answer> {
         }
         _ => return None,
     })
+}
+
+/// `SCRIPT LOAD`, `EXISTS` and `FLUSH`.
+fn script(process: &mut Process, words: &[Vec<u8>]) -> Value {
+    match word(words, 1).to_ascii_uppercase().as_slice() {
+        b"LOAD" => bulk(process.load(word(words, 2))),
+        b"EXISTS" => {
+            let exists = |hash| Value::Int(process.scripts.contains(hash).into());
+            Value::Array(words.iter().skip(2).map(exists).collect())
+        }
+        b"FLUSH" => {
+            process.scripts.clear();
+            Value::Okay
+        }
+        _ => Value::Okay,
+    }
 }
 
 /// `SET key value [NX] [PX ttl]`.

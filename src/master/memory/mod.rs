@@ -241,11 +241,17 @@ impl State {
     }
 
     fn execute(&mut self, memory: &Memory, words: &[Vec<u8>]) -> Answer {
+        if let [name, _, channels @ ..] = words
+            && name.eq_ignore_ascii_case(b"PUBSUB")
+        {
+            return Ok(self.count_subscribers(channels));
+        }
+
         let now = (memory.clock)();
         let mut messages = Vec::new();
         self.store.advance(now);
         let store = &mut self.store;
-        let mut answer = answer::answer(store, &self.process, now, words, &mut messages);
+        let mut answer = answer::answer(store, &mut self.process, now, words, &mut messages);
         for (channel, text) in messages {
             let subscribers = self.publish(&channel, &text);
             if words[0].eq_ignore_ascii_case(b"PUBLISH") {
@@ -257,6 +263,18 @@ impl State {
             }
         }
         answer
+    }
+
+    /// The reply to `PUBSUB NUMSUB`.
+    fn count_subscribers(&self, channels: &[Vec<u8>]) -> Value {
+        let count = |channel: &Vec<u8>| {
+            let peers = self.sessions.values();
+            let count = peers
+                .map(|peer| i64::from(peer.channels.contains(channel)))
+                .sum();
+            [Value::BulkString(channel.clone()), Value::Int(count)]
+        };
+        Value::Array(channels.iter().flat_map(count).collect())
     }
 
     fn publish(&mut self, channel: &[u8], text: &[u8]) -> i64 {

@@ -2,6 +2,7 @@
 
 use crate::quorum::{Moment, ServerFacts, ServerTime};
 use crate::sys::clock::wall_clock;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The simulated server process, for restart detection.
@@ -13,6 +14,8 @@ pub(super) struct Process {
     pub(super) allows_floors: bool,
     /// Its `maxmemory-policy`, if it has a memory limit.
     pub(super) eviction_policy: Option<&'static str>,
+    /// The hashes of the scripts that were loaded, or run as traces.
+    pub(super) scripts: BTreeSet<Vec<u8>>,
 }
 
 impl Process {
@@ -22,6 +25,7 @@ impl Process {
             began,
             allows_floors: true,
             eviction_policy: None,
+            scripts: BTreeSet::new(),
         }
     }
 
@@ -29,6 +33,17 @@ impl Process {
     pub(super) fn restart(&mut self, now: Moment) {
         self.id.1 += 1;
         self.began = now;
+        self.scripts.clear();
+    }
+
+    /// Returns the script's hash.
+    pub(super) fn load(&mut self, text: &[u8]) -> Vec<u8> {
+        let hash = sha1_smol::Sha1::from(text)
+            .digest()
+            .to_string()
+            .into_bytes();
+        self.scripts.insert(hash.clone());
+        hash
     }
 
     pub(super) fn facts(&self, now: Moment) -> ServerFacts {

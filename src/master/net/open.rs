@@ -93,10 +93,12 @@ async fn negotiate(
             if lacks_resp3(&error)
                 || endpoint.password().is_some() && error.code() == Some("NOAUTH") =>
         {
-            Ok(endpoint
+            let mut connection = endpoint
                 .with_resp2()
                 .dial(&config(timeout), timeout)
-                .await?)
+                .await?;
+            connection.is_resp2 = true;
+            Ok(connection)
         }
         opened => Ok(opened?),
     }

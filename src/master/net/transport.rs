@@ -19,6 +19,8 @@ pub(crate) struct Connection {
     inner: MultiplexedConnection,
     /// redis-rs stops only the tasks that it has spawned itself.
     _driver: Option<Arc<Driver>>,
+    /// In that protocol, a subscribed socket takes no other commands.
+    pub(super) is_resp2: bool,
 }
 
 struct Driver(AbortHandle);
@@ -40,6 +42,7 @@ impl Connection {
         Self {
             inner,
             _driver: Some(Arc::new(driver)),
+            is_resp2: false,
         }
     }
 }
@@ -49,6 +52,7 @@ impl From<MultiplexedConnection> for Connection {
         Self {
             inner,
             _driver: None,
+            is_resp2: false,
         }
     }
 }

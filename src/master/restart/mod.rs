@@ -5,5 +5,6 @@ pub(crate) mod check;
 pub(super) mod evicted;
 pub(crate) mod marker;
 pub(crate) mod repair;
+pub(crate) mod roll;
 pub(crate) mod script;
 pub(crate) mod snapshot;

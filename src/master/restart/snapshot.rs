@@ -4,7 +4,7 @@
 
 use super::script::ScriptEvidence;
 use crate::master::{Fault, MarkerCheck, QuarantineCause, ServerReport, links};
-use crate::quorum::{GroupEvidence, Marker, Observation, Process};
+use crate::quorum::{Attendance, GroupEvidence, Marker, Observation, Process};
 use std::time::Duration;
 
 /// A master's marker and the evidence for judging it.
@@ -20,6 +20,10 @@ pub(crate) struct Snapshot {
     /// promoted and cannot record its replication ID.
     pub(crate) refusal: Option<Fault>,
     pub(crate) script: ScriptEvidence,
+    /// The holders in the roll call of this marker.
+    pub(crate) attendance: Attendance,
+    /// The server was asked for traces of holders that cannot subscribe, and has none.
+    pub(crate) are_holders_subscribed: bool,
     /// Its marker's key exists and is empty, which is how `masters start` declares a plain server new.
     pub(crate) has_blank_marker: bool,
     /// Whether its URL has `replicas`.
@@ -48,6 +52,8 @@ impl Snapshot {
             keys,
             refusal: None,
             script: ScriptEvidence::default(),
+            attendance: Attendance::default(),
+            are_holders_subscribed: false,
             has_blank_marker: false,
             is_group,
             may_be_replaced: false,
@@ -63,6 +69,8 @@ impl Snapshot {
         seen.never_deleted = self.report.never_deleted;
         seen.has_expiring_keys = self.report.has_expiring_keys;
         seen.replicated = self.report.replicated;
+        seen.attendance = self.attendance;
+        seen.are_holders_subscribed = self.are_holders_subscribed;
         seen.is_declared_new = self.has_blank_marker || self.is_declared_new();
 
         let may_be_replaced = self.may_be_replaced;

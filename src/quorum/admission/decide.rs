@@ -24,6 +24,9 @@ impl<R: Rules> Admission<R> {
             Known::Unread => Some(Write::Look),
             Known::Inherited => Some(Write::Quarantine),
             Known::Fresh(due) if now >= due && self.may_commit(now) => Some(Write::Commit),
+            Known::Member(_) if view.is_ledger_open && now >= view.ledger_complete_at => {
+                Some(Write::Look)
+            }
             Known::BadMarker(_) | Known::Fresh(_) | Known::Member(_) => self.reread(&view),
             Known::Missing | Known::Seen(_) => self
                 .reread(&view)
@@ -102,10 +105,13 @@ impl<R: Rules> Admission<R> {
         self.is_settled(now) && !self.has_aged_seen(now) && !is_claiming && !is_rereading
     }
 
-    /// Whether only the end of a roll call is missing for a quorum. Requests then wait for it.
+    /// Whether only the end of a roll call is missing for a quorum, and that is not overdue. Requests
+    /// then wait for it.
     pub fn awaits_roll_call(&self, now: Moment) -> bool {
         let is_waiting = |master: &usize| {
-            matches!(self.view(*master).known, Known::Fresh(_)) || self.awaits_ledger(*master, now)
+            let is_fresh = matches!(self.view(*master).known, Known::Fresh(_));
+            let is_overdue = self.postponed(*master).is_some_and(|it| it.is_overdue);
+            (is_fresh || self.awaits_ledger(*master, now)) && !is_overdue
         };
         let all = 0..self.masters.len();
         let mut waiting = all.clone().filter(is_waiting);

@@ -16,8 +16,8 @@
 
 use super::objection::Grounds;
 use super::{
-    AdmissionConfig, Full, Identity, Marker, MarkerState, MarkerStatus, Order, Remembered,
-    RestartPolicy, Rules, ServerFacts, ServerTime, Write,
+    AdmissionConfig, Attendance, Full, Identity, Marker, MarkerState, MarkerStatus, Order,
+    Postponed, Remembered, RestartPolicy, Rules, ServerFacts, ServerTime, Write,
 };
 use crate::quorum::Moment;
 use std::marker::PhantomData;
@@ -45,6 +45,14 @@ pub struct Observation {
     pub identity: Identity,
     /// The age of its ledger, if it can evict that.
     pub ledger_age: Option<Duration>,
+    /// The holders in that ledger's roll call, unless its end is recorded or the client cannot count.
+    pub ledger_attendance: Option<Attendance>,
+    /// The holders in the roll call of its *fresh* marker, counted after that was read.
+    pub attendance: Attendance,
+    /// It is the process that this client knew, and has not been promoted since.
+    pub is_known_term: bool,
+    /// This client can subscribe, and finds no trace of a holder that cannot.
+    pub are_holders_subscribed: bool,
     /// Set for the primary of a replicated group.
     pub(crate) group: Option<GroupEvidence>,
 }
@@ -75,6 +83,10 @@ impl Observation {
                 ..Identity::default()
             },
             ledger_age: None,
+            ledger_attendance: None,
+            attendance: Attendance::default(),
+            is_known_term: false,
+            are_holders_subscribed: false,
             group: None,
         }
     }
@@ -83,6 +95,11 @@ impl Observation {
     pub fn live_marker(&self) -> Option<Marker> {
         self.marker
             .filter(|marker| marker.run_id == self.server.run_id)
+    }
+
+    /// The marker of the running process, if it is that of a roll call.
+    pub fn roll_call(&self) -> Option<Marker> {
+        self.live_marker().filter(Marker::is_roll_call)
     }
 }
 
@@ -237,6 +254,10 @@ impl<R: Rules> MarkerEditor<R> {
             server.uptime = Duration::ZERO;
         }
 
+        if order.write == Write::Commit && self.postponement(seen, now).is_some() {
+            return None;
+        }
+
         let current = self.interpret(seen, grounds);
         let mut marker = order.apply::<R>(current, &server)?;
 
@@ -277,6 +298,12 @@ impl<R: Rules> MarkerEditor<R> {
             .filter(|ttl| self.accepts(*ttl));
         marker.max_ttl = stored_ttl.unwrap_or_else(|| self.prevailing_ttl(remembered));
         Some(marker)
+    }
+
+    /// Why the roll call of a *fresh* marker outlasts its fixed time, if it does.
+    pub(super) fn postponement(&self, seen: &Observation, now: Moment) -> Option<Postponed> {
+        let age = seen.roll_call()?.since.until(seen.server.time);
+        seen.attendance.postponement::<R>(age, &self.config, now)
     }
 
     /// Since when a group's primary has had its majority, according to its links. Without a marker

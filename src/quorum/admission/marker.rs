@@ -188,6 +188,11 @@ impl Marker {
         matches!(self.origin(), Origin::RollCall | Origin::Loss)
     }
 
+    /// Whether its master waits for the holders of lost locks.
+    pub fn is_roll_call(&self) -> bool {
+        self.state == MarkerState::Fresh && self.origin() != Origin::New
+    }
+
     /// Whether a running client may still replace it with a quarantine.
     pub fn is_open_to_objection(&self) -> bool {
         self.state != MarkerState::Member || self.by_roll_call

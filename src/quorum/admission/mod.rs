@@ -26,7 +26,8 @@
 //!    replicated group and the only master: quarantine it, keeping a *seen* timestamp.
 //! 3. Missing, and more than 2(N − quorum) masters answered (all, for odd N): they are new or were
 //!    emptied. Mark them *fresh*, then *member* once a quorum is ready and the [roll call](ROLL_CALL)
-//!    is over. `objection.rs` says which running clients turn that into a quarantine.
+//!    is over. `attendance.rs` says whom that waits for, and `objection.rs` which running clients
+//!    turn it into a quarantine.
 //! 4. Missing, and a quorum answered: mark it *seen* since its process started.
 //!
 //! A missing marker stays missing if at least half of the other markers have another T. `max_ttl.rs`
@@ -61,6 +62,7 @@
 //!    connect.
 //! 3. At most one request per master is in flight.
 
+mod attendance;
 mod decide;
 mod editor;
 mod identity;
@@ -68,12 +70,14 @@ mod marker;
 #[cfg(feature = "client")]
 mod max_ttl;
 mod objection;
+mod presence;
 mod rules;
 #[cfg(test)]
 mod tests;
 mod view;
 mod write;
 
+pub use attendance::{Attendance, Awaited, Postponed, Trace};
 #[cfg(feature = "client")]
 pub(crate) use editor::GroupEvidence;
 pub use editor::{MarkerEditor, Observation};
@@ -84,6 +88,7 @@ pub use marker::{MARKER_KEY, Marker, MarkerError, MarkerState, Origin, RunId, Se
 #[cfg(feature = "client")]
 pub(crate) use max_ttl::TtlEvidence;
 pub use objection::Remembered;
+pub use presence::{Channel, Linger, Presence};
 pub use rules::{AdmissionConfig, Full, HOLD_CHECK, ROLL_CALL, RestartPolicy, Rules};
 pub use view::{Asked, InvalidMarker, Known, MarkerStatus, Reading, View};
 pub use write::{Order, ServerFacts, Write};
@@ -103,7 +108,7 @@ pub enum Verdict {
     QuarantinedUntil(Moment),
     /// Its admission is not decided yet.
     Undecided {
-        /// When its roll call ends, or it will have been up for a whole quarantine period, if only
+        /// When its roll call is due to end, or it will have been up for a whole quarantine period, if only
         /// that is missing. The moment may have passed, while it waits for the other masters.
         until: Option<Moment>,
     },
@@ -114,14 +119,15 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// This verdict for a master whose ledger lists every holder only from `complete_at`.
-    fn after_ledger(self, complete_at: Moment, now: Moment) -> Self {
+    /// This verdict for a master whose ledger may not list every holder yet.
+    fn after_ledger(self, view: View, now: Moment) -> Self {
+        let complete_at = view.ledger_complete_at;
         let votes_from = match self {
             Self::Counts | Self::Unwatched => now,
             Self::QuarantinedUntil(end) => end,
             Self::Undecided { .. } | Self::Away | Self::BadMarker(_) => return self,
         };
-        match votes_from < complete_at {
+        match votes_from < complete_at || view.is_ledger_open && votes_from <= now {
             true => Self::Undecided {
                 until: Some(complete_at),
             },
@@ -155,6 +161,7 @@ struct Master {
     run_id: Option<RunId>,
     /// The marker last read, for clients that verify it after each SET.
     marker: Option<Marker>,
+    postponed: Option<Postponed>,
 }
 
 impl Master {
@@ -162,6 +169,7 @@ impl Master {
         view: View::AWAY,
         run_id: None,
         marker: None,
+        postponed: None,
     };
 }
 
@@ -248,6 +256,7 @@ impl<R: Rules> Admission<R> {
             },
             run_id: Some(reading.server.run_id),
             marker: reading.marker.own(),
+            postponed: reading.postponed,
         };
     }
 
@@ -296,15 +305,29 @@ impl<R: Rules> Admission<R> {
     /// Whether this master may vote, and if not, why.
     pub fn verdict(&self, master: usize, now: Moment) -> Verdict {
         let by_marker = self.verdict_by_marker(master, now);
-        match R::LEDGER_ROLL_CALL {
-            true => by_marker.after_ledger(self.view(master).ledger_complete_at, now),
+        let verdict = match R::LEDGER_ROLL_CALL {
+            true => by_marker.after_ledger(self.view(master), now),
             false => by_marker,
+        };
+
+        match (verdict, self.postponed(master)) {
+            (Verdict::Undecided { .. }, Some(it)) if it.is_overdue => Verdict::Undecided {
+                until: Some(it.latest_end),
+            },
+            _ => verdict,
         }
+    }
+
+    /// Set while a roll call of this master outlasts its fixed time.
+    pub fn postponed(&self, master: usize) -> Option<Postponed> {
+        self.masters.get(master)?.postponed
     }
 
     /// Whether this master waits only for the roll call of a new ledger.
     pub fn awaits_ledger(&self, master: usize, now: Moment) -> bool {
-        self.verdict(master, now) != self.verdict_by_marker(master, now)
+        let is_undecided = |verdict| matches!(verdict, Verdict::Undecided { .. });
+        is_undecided(self.verdict(master, now))
+            && !is_undecided(self.verdict_by_marker(master, now))
     }
 
     fn verdict_by_marker(&self, master: usize, now: Moment) -> Verdict {
@@ -341,7 +364,7 @@ impl<R: Rules> Admission<R> {
     /// If the stored text differs after a SET, the master was flushed or replaced while its
     /// connection stayed open.
     pub fn admitted(&self, master: usize, now: Moment) -> Option<Marker> {
-        let counts = self.verdict(master, now) == Verdict::Counts;
+        let counts = self.verdict_by_marker(master, now) == Verdict::Counts;
         counts.then(|| self.masters.get(master)?.marker).flatten()
     }
 
@@ -410,7 +433,7 @@ impl<R: Rules> Admission<R> {
                     ..View::AWAY
                 },
                 run_id,
-                marker: None,
+                ..Master::AWAY
             };
         }
     }

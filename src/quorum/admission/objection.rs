@@ -6,14 +6,18 @@
 //!
 //! | the client | because |
 //! |---|---|
-//! | relies on a lock whose key is gone | that lock would get a second holder |
+//! | relies on a lock whose key is gone, and cannot put that back | that lock would get a second holder |
 //! | knew another process there | after a restart, other holders may be unable to reconnect |
-//! | sees replication, or a group | the loss may be a failover |
+//! | sees a group, or replication without knowing the term | the loss may be a failover |
 //! | knew a quarantine that has not ended | its locks were lost earlier |
 //! | is strict or watchful | it was promised a quarantine after any loss |
 //!
 //! A holder notices the loss within one [`HOLD_CHECK`](super::HOLD_CHECK). A hold that ends before
 //! that needs no objection, since it ends within the roll call.
+//!
+//! On a sole server, a holder *puts its keys back* during the roll call, which has had to wait for it.
+//! An objection also protects holders that the roll call does not wait for. So it is waived, for a
+//! lost key or for replication, only while the server shows no trace of such a holder.
 //!
 //! Invariants:
 //! 1. A late objection counts too: it replaces the marker of a finished roll call.
@@ -21,8 +25,8 @@
 //! 3. Once a loss is known to be a quarantine ago, the client judges the master as a new one would.
 
 use super::{
-    Marker, MarkerEditor, MarkerState, Observation, Origin, Reading, RestartPolicy, Rules, RunId,
-    ServerTime,
+    Marker, MarkerEditor, MarkerState, Observation, Origin, Presence, Reading, RestartPolicy,
+    Rules, RunId, ServerTime,
 };
 use crate::quorum::Moment;
 use std::time::Duration;
@@ -38,6 +42,8 @@ pub struct Remembered {
     pub unexamined_losses: u64,
     /// Until when a lock is valid that the master has lost with its marker.
     pub lost_until: Option<Moment>,
+    /// The same for a lock whose keys the client is about to put back.
+    pub restoring_until: Option<Moment>,
 }
 
 impl Remembered {
@@ -60,7 +66,13 @@ impl Remembered {
         self.lost_until = self.lost_until.max(lost_until);
     }
 
-    /// Whether the client still relies on a lock that the master has lost.
+    /// Ends the attempt to put keys back. Unless they all `are_back`, the client objects.
+    pub fn handle_restored(&mut self, are_back: bool) {
+        let until = self.restoring_until.take().filter(|_| !are_back);
+        self.lost_until = self.lost_until.max(until);
+    }
+
+    /// Whether the client still relies on a lock that the master has lost for good.
     pub fn has_lost_lock(&self, now: Moment) -> bool {
         self.lost_until > Some(now)
     }
@@ -90,19 +102,53 @@ impl<R: Rules> MarkerEditor<R> {
         remembered.membership = membership.or(grounds.membership);
         if membership.is_some() {
             remembered.handle_contact(now);
-            remembered.lost_until = None;
+            (remembered.lost_until, remembered.restoring_until) = (None, None);
         }
+
+        // The count of an open ledger is repeated until it shows that the roll call is over.
+        let marker = self.interpret(seen, grounds);
+        let ledger = seen.ledger_attendance.zip(seen.ledger_age);
+        let open = ledger.filter(|(count, age)| !count.is_complete::<R>(*age, &self.config));
+        let by_ledger =
+            open.and_then(|(count, age)| count.postponement::<R>(age, &self.config, now));
+        let by_marker = marker.own().and(self.postponement(seen, now));
 
         Reading {
             server: seen.server,
-            marker: self.interpret(seen, grounds),
+            marker,
             ledger_age: seen.ledger_age,
+            is_ledger_open: open.is_some(),
+            postponed: by_marker.or(by_ledger),
             at: now,
         }
     }
 
+    /// Whether a holder that finds a key gone sets out to put it back, rather than object at once.
+    pub fn may_restore(&self, presence: &Presence, are_holders_subscribed: bool) -> bool {
+        R::PUTS_BACK
+            && self.config.masters == 1
+            && !self.is_cautious()
+            && presence.is_unbroken::<R>()
+            && (are_holders_subscribed || !R::HEEDS_UNSUBSCRIBED)
+    }
+
+    /// The marker of a roll call to which this client has no objection. Only in that one may it put
+    /// keys back, and only if it then finds that marker again.
+    pub fn roll_call_to_restore_in(
+        &self,
+        seen: &Observation,
+        remembered: &Remembered,
+        now: Moment,
+    ) -> Option<Marker> {
+        let own = self
+            .interpret(seen, self.grounds(seen, remembered, now))
+            .own();
+        own.and(seen.roll_call()).filter(|_| is_restorable(seen))
+    }
+
     pub(super) fn grounds(&self, seen: &Observation, known: &Remembered, now: Moment) -> Grounds {
-        let has_lost_lock = known.has_lost_lock(now);
+        let is_restoring = known.restoring_until > Some(now);
+        let has_lost_lock = known.has_lost_lock(now) || is_restoring && !is_restorable(seen);
         let is_relevant = |before: &Marker| {
             has_lost_lock || !self.has_expired(*before, now.since(known.contact), seen)
         };
@@ -172,12 +218,22 @@ impl<R: Rules> MarkerEditor<R> {
     /// no lock.
     fn insists_on(&self, before: Marker, seen: &Observation) -> bool {
         let is_known_process = seen.identity.is_process_of(before);
-        let may_fail_over = seen.replicated || seen.group.is_some();
+        let is_only_a_flush = R::KNOWN_TERM
+            && seen.is_known_term
+            && self.config.masters == 1
+            && (seen.are_holders_subscribed || !R::HEEDS_UNSUBSCRIBED);
+        let may_fail_over = seen.replicated && !is_only_a_flush || seen.group.is_some();
         let is_quarantined = before.origin() == Origin::Loss
             && seen.server.time < before.since.plus(self.config.quarantine());
 
         !is_known_process || may_fail_over || is_quarantined || self.is_cautious()
     }
+}
+
+/// Whether a plain server has granted nothing since its loss: its roll call is to come, or is running.
+fn is_restorable(seen: &Observation) -> bool {
+    let is_open = seen.marker.is_none_or(|marker| marker.is_roll_call());
+    is_open && !seen.is_declared_new && seen.group.is_none()
 }
 
 /// Whether `marker` is the same admission as `before`, or one that has dealt with a loss. That of a new

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 /// How often a client with a long hold checks the markers, and from what age a hold is long.
 pub const HOLD_CHECK: Duration = Duration::from_secs(1);
-/// How long masters without markers wait for an objection: one [`HOLD_CHECK`], and as long again for
-/// the round trips of the objection.
+/// The shortest roll call: one [`HOLD_CHECK`], and as long again for the round trips of an objection.
+/// That is all the time that a holder gets which cannot subscribe.
 pub const ROLL_CALL: Duration = HOLD_CHECK.saturating_mul(2);
 
 /// The admission rules that the model checker can disable individually.
@@ -47,6 +47,18 @@ pub trait Rules: Copy + Debug {
     const KNOWN_SCRIPT: bool = true;
     /// A master that can evict its ledger votes only once that is a whole roll call old.
     const LEDGER_ROLL_CALL: bool = true;
+    /// A roll call ends only once every subscribed handle has answered, or after a quarantine.
+    const AWAITS_HOLDERS: bool = true;
+    /// It lasts a whole quarantine while the trace of a detached lock is loaded.
+    const AWAITS_DETACHED: bool = true;
+    /// On a sole server, a holder puts its keys back instead of objecting to a flush.
+    const PUTS_BACK: bool = true;
+    /// It does so only if its socket has been subscribed since it saw those keys under a membership.
+    const UNBROKEN_PRESENCE: bool = true;
+    /// Replication is no reason to object to a flush of the process and the term that a client knows.
+    const KNOWN_TERM: bool = true;
+    /// Those two do not apply beside the trace of a holder that cannot subscribe.
+    const HEEDS_UNSUBSCRIBED: bool = true;
     /// A marker is created only if a quorum has replied, and most other markers have its maximum TTL.
     const AGREED_TTL: bool = true;
     /// While the maximum TTL is being changed, the quarantine lasts for the longer of the two.
@@ -88,7 +100,7 @@ pub struct AdmissionConfig {
     pub drift: Drift,
     /// How restarted masters are treated.
     pub policy: RestartPolicy,
-    /// How long a roll call lasts, usually [`ROLL_CALL`].
+    /// How long a roll call lasts at least, usually [`ROLL_CALL`].
     pub roll_call: Duration,
 }
 

@@ -1,7 +1,8 @@
 //! A client's view of one master's admission: plain data that the model checker can compare.
 
 use super::{
-    AdmissionConfig, Marker, MarkerError, MarkerState, Origin, RestartPolicy, ServerFacts, Write,
+    AdmissionConfig, Marker, MarkerError, MarkerState, Origin, Postponed, RestartPolicy,
+    ServerFacts, Write,
 };
 use crate::quorum::Moment;
 use std::time::Duration;
@@ -17,6 +18,10 @@ pub struct Reading {
     pub marker: MarkerStatus,
     /// The age of its ledger, if it can evict that.
     pub ledger_age: Option<Duration>,
+    /// Whether that ledger's roll call ends only with another count of the holders.
+    pub is_ledger_open: bool,
+    /// Set if either roll call outlasts its fixed time.
+    pub postponed: Option<Postponed>,
     /// When the reply arrived on the client's clock, which is after the server read its own.
     pub at: Moment,
 }
@@ -105,6 +110,8 @@ pub struct View {
     pub asked: Option<Asked>,
     /// From when its ledger lists every holder; [`Moment::ZERO`] if it cannot evict one.
     pub ledger_complete_at: Moment,
+    /// Whether the holders must be counted at that moment.
+    pub is_ledger_open: bool,
 }
 
 impl View {
@@ -114,16 +121,27 @@ impl View {
         current: false,
         asked: None,
         ledger_complete_at: Moment::ZERO,
+        is_ledger_open: false,
     };
 
     /// Interprets a reading.
     pub(crate) fn of(reading: &Reading, config: &AdmissionConfig) -> Self {
         let complete_at = |age| reading.at.plus(config.roll_call).minus(age);
-        Self {
+        let mut view = Self {
             known: Known::of(reading, config),
             ledger_complete_at: reading.ledger_age.map_or(Moment::ZERO, complete_at),
+            is_ledger_open: reading.is_ledger_open,
             ..Self::AWAY
+        };
+
+        let recount_at = reading.postponed.map_or(Moment::ZERO, |it| it.recount_at);
+        if let Known::Fresh(due) = &mut view.known {
+            *due = recount_at.max(*due);
         }
+        if view.is_ledger_open {
+            view.ledger_complete_at = recount_at.max(view.ledger_complete_at);
+        }
+        view
     }
 
     /// Whether the master's next write depends on the other masters. Its driver first tries to connect

@@ -1,7 +1,8 @@
 //! Compares a master with admission's latest reading, while no grant would reveal a change.
 //!
-//! That is needed in three cases:
-//! - The handle has a long hold, and must object if the master is emptied. `holds.rs` looks for its keys.
+//! That is needed in four cases:
+//! - The handle has a long hold, and must act if the master is emptied. `holds.rs` looks for its keys.
+//! - It has been subscribed for long, so that a roll call would wait for its answer.
 //! - The master is waiting to vote, and an operator may admit it.
 //! - It is a group, whose new replication links must be recorded before the older ones break.
 //!
@@ -9,17 +10,21 @@
 //! unless it has ended by then.
 
 use super::AdmissionDriver;
-use crate::engine::client::Command;
+use super::holds::Finding;
+use super::put_back::Stage;
+use crate::engine::client::{Attendant, Command, Stay};
 use crate::engine::shared::until;
 use crate::master::commands::parse;
 use crate::master::restart::check::is_same_marker;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{MarkerCheck, ask, links};
-use crate::quorum::{HOLD_CHECK, Moment, Replication, RestartPolicy};
+use crate::quorum::{Channel, HOLD_CHECK, Moment, Replication};
 use crate::sys::clock;
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::join;
 use redis::Value;
+use std::cell::Cell;
 use std::collections::BTreeSet;
+use tokio::sync::{Notify, watch};
 
 /// What a check has found changed.
 #[derive(Clone, Copy, PartialEq)]
@@ -30,14 +35,31 @@ enum Change {
     Replication,
 }
 
+/// The checks of one master.
+#[derive(Default)]
+pub(super) struct Checks {
+    /// Set if the next one is wanted at once.
+    is_wanted: Cell<bool>,
+    wake: Notify,
+    begun: Cell<u64>,
+    ended: watch::Sender<u64>,
+}
+
+impl Checks {
+    fn request(&self) {
+        self.is_wanted.set(true);
+        self.wake.notify_one();
+    }
+}
+
 impl AdmissionDriver {
     /// Never returns, unless the handle writes no markers.
     pub(crate) async fn run_checks(&self, master: usize) {
-        let policy = self.engine.core.settings.admission.policy;
-        if matches!(policy, RestartPolicy::Off | RestartPolicy::ReadOnly) {
+        if !self.engine.core.settings.takes_roll_calls() {
             return;
         }
 
+        let checks = &self.checks[master];
         let mut checked_at = Moment::ZERO;
         let mut watched_since = None;
         loop {
@@ -45,47 +67,133 @@ impl AdmissionDriver {
             let is_watched = self.state.borrow().is_watched(master, now);
             watched_since = watched_since.or(Some(now)).filter(|_| is_watched);
 
+            // A lock, a subscription or a watch that begins meanwhile is due later than these.
             let oldest_hold = self.engine.oldest_hold();
-            let Some(since) = oldest_hold.into_iter().chain(watched_since).min() else {
-                self.engine.progress.notified().await;
-                continue;
-            };
+            let present_since = self.stay(master).map(|stay| stay.since);
+            let since = [oldest_hold, present_since, watched_since]
+                .into_iter()
+                .flatten()
+                .min();
+            let due = since.map(|since| since.max(checked_at).plus(HOLD_CHECK));
 
-            // A lock or a watch that begins meanwhile is due later than this.
-            let due = since.max(checked_at).plus(HOLD_CHECK);
-            if now < due
-                && until(due, self.new_links[master].notified())
-                    .await
-                    .is_none()
-            {
-                continue;
+            if !checks.is_wanted.take() && due.is_none_or(|due| now < due) {
+                tokio::select! {
+                    biased;
+                    () = checks.wake.notified() => continue,
+                    () = self.engine.progress.notified(), if due.is_none() => continue,
+                    woken = until(due.unwrap_or(Moment::MAX), self.new_links[master].notified()), if due.is_some() => {
+                        if woken.is_none() {
+                            continue;
+                        }
+                    }
+                }
             }
 
             checked_at = clock::now();
-            let has_holds = self.engine.oldest_hold().is_some();
-            let relist = OptionFuture::from(has_holds.then(|| self.relist(master)));
-            join(self.check(master, has_holds), relist).await;
+            checks.begun.update(|count| count + 1);
+            let stay = self.stay(master);
+            join(self.check(master, stay), self.check_ledger(master, stay)).await;
+            checks.ended.send_replace(checks.begun.get());
         }
     }
 
-    /// Returns `None` if the master has not answered. The next check then makes up for it.
-    async fn check(&self, master: usize, has_holds: bool) -> Option<()> {
-        let change = self.compare(master).await?;
-        let has_lost_lock = has_holds && self.examine(master, change == Change::Marker).await?;
+    /// Returns once the sole master has been checked for a flush, and any keys are back.
+    pub(crate) async fn check_for_flush(&self) {
+        let checks = &self.checks[0];
+        let next = checks.begun.get() + 1;
+        checks.request();
 
-        if change == Change::Marker || has_lost_lock {
+        // A silent server must not keep the holder from learning of a loss.
+        let mut ended = checks.ended.subscribe();
+        let mut wait = async |deadline| {
+            until(deadline, ended.wait_for(|count| *count >= next))
+                .await
+                .is_some()
+        };
+        let is_restoring = || self.state.borrow().remembered[0].restoring_until.is_some();
+        if !wait(self.engine.connect_deadline()).await && is_restoring() {
+            wait(clock::now().plus(self.engine.core.settings.roll_call_limit())).await;
+        }
+    }
+
+    fn stay(&self, master: usize) -> Option<Stay> {
+        self.engine.links()[master].attendant.stay()
+    }
+
+    /// Returns `None` if the master has not answered. The next check then makes up for it.
+    async fn check(&self, master: usize, stay: Option<Stay>) -> Option<()> {
+        let sent_at = clock::now();
+        let (change, stage) = self.compare(master).await?;
+        let was_member = change != Change::Marker && self.marker(master).is_some();
+
+        let is_called = stay.is_some() && stage != Stage::Closed;
+        let may_answer = is_called && self.await_earlier_attempts(sent_at).await;
+        let is_suspect = change == Change::Marker || is_called;
+        let finding = match self.engine.oldest_hold() {
+            Some(_) => self.examine(master, is_suspect, stage.roll_call()).await?,
+            None => Finding::Intact,
+        };
+
+        if finding == Finding::Lost {
+            self.object(master).await;
+            return Some(());
+        } else if change == Change::Marker || finding == Finding::Restorable && !is_called {
             self.recheck_admission(master);
         } else if change == Change::Replication {
             self.refresh(master).await;
         }
+
+        // The keys must have been found after the marker was written, and admission must accept that.
+        let examined_in = match finding {
+            Finding::Restorable => self.put_back().await,
+            _ => stage.roll_call(),
+        };
+        let stay = stay?;
+        if is_called || finding == Finding::Restorable {
+            let marker = self.judged_roll_call(master).await?;
+            if examined_in.is_none_or(|examined| examined.since != marker.since) {
+                self.checks[master].request();
+            } else if may_answer {
+                self.engine
+                    .answer(master, stay, Channel::Marker(marker.since));
+            }
+        } else if was_member {
+            self.close_gap(master, stay).await;
+        }
         Some(())
+    }
+
+    /// Any ledger that can be evicted is answered, since its ID does not show whether anybody waits.
+    async fn check_ledger(&self, master: usize, stay: Option<Stay>) -> Option<()> {
+        stay.map(|stay| stay.since).or(self.engine.oldest_hold())?;
+        let id = self.relist(master).await?.parse().ok()?;
+
+        self.engine.links()[master].ledger.evictable_key()?;
+        self.engine.answer(master, stay?, Channel::Ledger(id));
+        Some(())
+    }
+
+    /// Has admission act on a lock that is lost for good, and tells the holders that have a rival.
+    pub(super) async fn object(&self, master: usize) {
+        self.engine.attendant(master, Attendant::handle_gap);
+        self.recheck_admission(master);
+        self.report_rivals().await;
+    }
+
+    /// Waits briefly for the attempts that may turn a grant from before `moment` into a lock. Returns
+    /// whether they are decided. The check after a later grant reveals the loss.
+    pub(super) async fn await_earlier_attempts(&self, moment: Moment) -> bool {
+        let are_decided = || !self.engine.has_undecided_attempt(moment);
+        let deadline = clock::now().plus(HOLD_CHECK / 10);
+        self.engine.wait_until(deadline, are_decided).await;
+        are_decided()
     }
 
     /// Reads the marker without a confirmation, and the replication of a master that is watched.
     ///
     /// `INFO stats` is over half of the reply, but nothing else shows a brief backup or a reset of the
     /// statistics. Both change the count that must stay recorded for clients that cannot list links.
-    async fn compare(&self, master: usize) -> Option<Change> {
+    async fn compare(&self, master: usize) -> Option<(Change, Stage)> {
         let sent_at = clock::now();
         let watched = self.watched(master);
         let commands = match &watched {
@@ -101,10 +209,11 @@ impl AdmissionDriver {
         // Admission may have taken another reading meanwhile, which is then the one to compare with.
         let stored = parse::into_result(values.last().cloned()).ok()?;
         let stored = parse::bytes(&stored).unwrap_or_default();
+        let stage = Stage::of(stored);
         let is_same = |known: &Snapshot| is_same_marker(&known.stored[0], stored);
         let mut state = self.state.borrow_mut();
         match state.snapshot(master).map(is_same) {
-            Some(false) => return Some(Change::Marker),
+            Some(false) => return Some((Change::Marker, stage)),
             Some(true) if state.admission(master).is_some() => {
                 state.remembered[master].handle_contact(sent_at);
             }
@@ -114,7 +223,7 @@ impl AdmissionDriver {
 
         let has_failed = values.iter().any(|it| matches!(it, Value::ServerError(_)));
         let Some((check, recorded)) = watched.filter(|_| !has_failed) else {
-            return Some(Change::None);
+            return Some((Change::None, stage));
         };
 
         let mut texts = values.iter().filter_map(parse::text);
@@ -130,8 +239,8 @@ impl AdmissionDriver {
 
         let is_current = self.watched(master).is_some_and(|(now, _)| now == check);
         Some(match is_current && !(is_same && are_recorded) {
-            true => Change::Replication,
-            false => Change::None,
+            true => (Change::Replication, stage),
+            false => (Change::None, stage),
         })
     }
 

@@ -87,6 +87,9 @@ impl AdmissionDriver {
             let check = self.grant_check(MASTER);
             let check = check.filter(|_| matches!(ruling, Ruling::Granted));
 
+            let may_grant = matches!(ruling, Ruling::Granted | Ruling::Unjudged(_));
+            let _asking = may_grant.then(|| self.engine.ask_externally());
+
             match self.find_key(lock, token, ruling, check.as_deref()).await? {
                 Some(ruling) => return Ok(ruling),
                 None => self.recheck_admission(MASTER),
@@ -255,7 +258,7 @@ impl State {
         let voter = self.voter(MASTER, now);
         match voter.verdict {
             Verdict::Undecided { until: Some(end) }
-                if voter.is_in_roll_call || voter.awaits_ledger =>
+                if (voter.is_in_roll_call || voter.awaits_ledger) && !voter.is_overdue() =>
             {
                 Ruling::RollCall(now.until(end), fault)
             }

@@ -1,34 +1,102 @@
 //! Looks for the keys of this handle's locks, after a master may have been emptied.
 //!
-//! A key that is gone makes the handle object to a roll call, as `quorum/admission/objection.rs` decides.
+//! A key that is gone makes the handle object to a roll call, or put it back in `put_back.rs`, as
+//! `quorum/admission/objection.rs` decides.
 
 use super::AdmissionDriver;
-use crate::engine::shared::LockState;
+use crate::engine::client::Stay;
+use crate::engine::shared::{Claim, LockState};
 use crate::master::ask;
 use crate::master::commands::parse;
-use crate::quorum::Readers;
+use crate::quorum::{Loss, Marker, Readers};
 use crate::sys::clock;
+use futures_util::future::{OptionFuture, join, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
 use std::future::ready;
+use std::iter::zip;
 use std::sync::Arc;
 
-/// How many keys one request reads. After a flush, the first page decides.
-const KEYS_PER_PAGE: usize = 512;
+/// How many locks are read or written at once. All of them together could overflow the link's backlog.
+pub(super) const LOCKS_PER_PAGE: usize = 512;
+
+/// What a master has under the keys of one lock. Another client's key outweighs a missing one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Found {
+    Ours,
+    Missing,
+    Foreign,
+}
+
+/// The result of an examination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    Intact,
+    /// A key is gone, and the handle means to put it back.
+    Restorable,
+    Lost,
+}
 
 impl AdmissionDriver {
-    /// Returns whether a lock is lost, or `None` if `master` has not answered.
-    pub(super) async fn examine(&self, master: usize, has_marker_changed: bool) -> Option<bool> {
+    /// Returns `None` if `master` has not answered. `roll_call` is its marker, if that is *fresh*.
+    pub(super) async fn examine(
+        &self,
+        master: usize,
+        is_suspect: bool,
+        roll_call: Option<Marker>,
+    ) -> Option<Finding> {
         let before = self.state.borrow().remembered[master];
-        if !before.must_examine(has_marker_changed) {
-            return Some(false);
+        if !before.must_examine(is_suspect) {
+            return Some(Finding::Intact);
         }
 
-        let lost = self.find_lost_lock(master).await?;
-        let lost_until = lost.as_deref().map(LockState::valid_until);
+        let (lost, may_restore) = join(self.find_lost_lock(master), self.may_restore(master)).await;
+        let lost = lost?;
+        let is_restorable = |lock: &Arc<LockState>| lock.is_held() && lock.may_put_back(roll_call);
+        let finding = match lost {
+            None => Finding::Intact,
+            Some(_) if may_restore && self.engine.holds().iter().all(is_restorable) => {
+                Finding::Restorable
+            }
+            Some(_) => Finding::Lost,
+        };
+
+        let until = lost.as_deref().map(LockState::valid_until);
         let remembered = &mut self.state.borrow_mut().remembered[master];
-        remembered.handle_examined(before.unexamined_losses, lost_until);
-        Some(lost.is_some())
+        remembered.handle_examined(
+            before.unexamined_losses,
+            until.filter(|_| finding == Finding::Lost),
+        );
+        remembered.restoring_until = until.filter(|_| finding == Finding::Restorable);
+        Some(finding)
+    }
+
+    /// Lets a socket that was late or interrupted put keys back again. Its master must be a member.
+    pub(super) async fn close_gap(&self, master: usize, stay: Stay) {
+        let has_gap = !self.engine.links()[master].attendant.is_unbroken();
+        let is_sole = self.engine.quorum_config.masters == 1;
+        let search = (has_gap && is_sole).then(|| self.find_lost_lock_on(master));
+        if let Some(Some(None)) = OptionFuture::from(search).await {
+            self.engine
+                .attendant(master, |it| it.handle_keys_seen(stay));
+        }
+    }
+
+    /// Loses each lock that has other holders on so many masters that no extension could succeed.
+    pub(super) async fn report_rivals(&self) {
+        let config = self.engine.quorum_config;
+        for page in self.engine.holds().chunks(LOCKS_PER_PAGE) {
+            let reads = (0..config.masters).map(|master| self.read_locks(master, page));
+            let found = Vec::from_iter(join_all(reads).await.into_iter().flatten());
+
+            for (index, lock) in page.iter().enumerate() {
+                let count = |wanted| found.iter().filter(|of| of[index] == wanted).count();
+                let (missing, foreign) = (count(Found::Missing), count(Found::Foreign));
+                if foreign > config.masters - config.quorum() && lock.is_held() {
+                    lock.lose(Loss::NotOurs { missing, foreign });
+                }
+            }
+        }
     }
 
     /// A lock that `master` has lost, or else one that another master has. Those that never had its
@@ -45,22 +113,17 @@ impl AdmissionDriver {
         Some(found.next().await)
     }
 
-    /// A lock that `master` has granted and no longer has, and on which a caller still relies.
+    /// A lock that `master` has granted and no longer has, and on which a caller still relies. After
+    /// a flush, the first page decides.
     async fn find_lost_lock_on(&self, master: usize) -> Option<Option<Arc<LockState>>> {
-        let holds = self.engine.holds();
-        let granted = holds
-            .iter()
-            .filter(|lock| lock.claim.granted.get().contains(master));
-        let keys = granted.flat_map(|lock| lock.claim.keys.iter().map(move |key| (lock, key)));
+        let mut holds = self.engine.holds();
+        holds.retain(|lock| lock.claim.granted.get().contains(master));
 
-        for page in Vec::from_iter(keys).chunks(KEYS_PER_PAGE) {
-            let reads = page.iter().map(|(_, key)| ask(&[b"GET", key])).collect();
-            let values = self.engine.query_many(master, reads).await.ok()?;
-
+        for page in holds.chunks(LOCKS_PER_PAGE) {
             // A lock may have been released while its key was read.
-            let mut found = page.iter().map(|(lock, _)| *lock).zip(&values);
-            let is_lost = |(lock, value): &(&Arc<LockState>, &Value)| {
-                !has_token(value, lock.claim.token.as_str()) && lock.is_relied_on(clock::now())
+            let mut found = zip(page, self.read_locks(master, page).await?);
+            let is_lost = |(lock, found): &(&Arc<LockState>, Found)| {
+                *found != Found::Ours && lock.is_relied_on(clock::now())
             };
             if let Some((lock, _)) = found.find(is_lost) {
                 return Some(Some(Arc::clone(lock)));
@@ -68,12 +131,38 @@ impl AdmissionDriver {
         }
         Some(None)
     }
+
+    /// What `master` has of each of `locks`; `None` if it has not answered.
+    pub(super) async fn read_locks(
+        &self,
+        master: usize,
+        locks: &[Arc<LockState>],
+    ) -> Option<Vec<Found>> {
+        let keys = Vec::from_iter(locks.iter().flat_map(|lock| lock.claim.keys.iter()));
+        let mut values = Vec::with_capacity(keys.len());
+        for page in keys.chunks(LOCKS_PER_PAGE) {
+            let reads = page.iter().map(|key| ask(&[b"GET", key])).collect();
+            values.extend(self.engine.query_many(master, reads).await.ok()?);
+        }
+
+        let mut values = values.iter();
+        let judge = |lock: &Arc<LockState>| {
+            let own = values.by_ref().take(lock.claim.keys.len());
+            own.map(|value| judge(value, &lock.claim)).max()
+        };
+        locks.iter().map(judge).collect()
+    }
 }
 
-fn has_token(value: &Value, token: &str) -> bool {
-    let value = parse::bytes(value).unwrap_or_default();
+fn judge(value: &Value, claim: &Claim) -> Found {
+    let Some(value) = parse::bytes(value) else {
+        return Found::Missing;
+    };
+    let token = claim.token.as_str();
     match Readers::parse(value) {
-        Some(readers) => readers.tokens().any(|reader| *reader == token),
-        None => value == token.as_bytes(),
+        Some(readers) if readers.tokens().any(|reader| *reader == token) => Found::Ours,
+        Some(_) if !claim.kind.owns_keys() => Found::Missing,
+        _ if String::from_utf8_lossy(value) == token => Found::Ours,
+        _ => Found::Foreign,
     }
 }

@@ -1,26 +1,24 @@
 //! Reads the age of a master's ledger, and enters this handle's locks in a new one.
 //!
 //! A ledger is new after an upgrade, a change of the policy, or its own eviction. `Admission` holds
-//! its roll call.
+//! its roll call. The first client to find that over records it, since later holders do not answer.
 //!
 //! Invariant: where the ledger can be evicted, a grant counts only if the ledger that was there after
 //! it is the one whose age admission has judged.
 
 use super::AdmissionDriver;
+use super::holds::LOCKS_PER_PAGE;
 use crate::engine::client::Command;
 use crate::engine::shared::LockState;
 use crate::master::commands::ledger::{self, Ledger, Tended};
 use crate::master::commands::parse::{self, into_result};
 use crate::master::{Fault, ask, server_time};
-use crate::quorum::Moment;
+use crate::quorum::{Attendance, Channel, Full, Moment};
 use crate::sys::clock;
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join, join_all};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-
-/// How many locks are entered at once. All of them together could overflow the link's backlog.
-const LOCKS_PER_PAGE: usize = 512;
 
 /// A ledger that its master can evict.
 #[derive(Clone)]
@@ -28,6 +26,8 @@ pub(super) struct EvictableLedger {
     pub(super) id: String,
     age: Duration,
     read_at: Moment,
+    /// The latest count, while its roll call goes on.
+    pub(super) attendance: Option<Attendance>,
 }
 
 impl EvictableLedger {
@@ -44,14 +44,59 @@ impl AdmissionDriver {
     ) -> Result<Option<EvictableLedger>, Fault> {
         let known = self.state.borrow().masters[master].ledger.clone();
         let key = self.engine.links()[master].ledger.evictable_key().cloned();
-        let Some(key) = key.filter(|_| known.is_none() && !self.is_read_only()) else {
+        let is_due = known
+            .as_ref()
+            .is_none_or(|known| known.attendance.is_some());
+        let Some(key) = key.filter(|_| is_due && !self.is_read_only()) else {
             return Ok(known);
         };
 
-        let Tended { id, age, .. } =
-            Tended::parse(&self.engine.query(master, ledger::tend(&key)).await?)?;
+        let engine = &self.engine;
+        let read_end = engine
+            .roll(master)
+            .map(|_| engine.query(master, ledger::read_end(&key)));
+        let tend = engine.query(master, ledger::tend(&key));
+        let (tended, ended) = join(tend, OptionFuture::from(read_end)).await;
+        let Tended { id, age, .. } = Tended::parse(&tended?)?;
         let read_at = clock::now();
-        Ok(Some(EvictableLedger { id, age, read_at }))
+
+        let is_open = ended
+            .transpose()?
+            .is_some_and(|ended| parse::text(&ended) != Some(&id));
+        let attendance = match is_open {
+            true => self.count_for_ledger(master, &key, &id, age).await?,
+            false => None,
+        };
+        Ok(Some(EvictableLedger {
+            id,
+            age,
+            read_at,
+            attendance,
+        }))
+    }
+
+    /// Returns `None` once the roll call of the ledger with this `id` and `age` is over.
+    async fn count_for_ledger(
+        &self,
+        master: usize,
+        key: &[u8],
+        id: &str,
+        age: Duration,
+    ) -> Result<Option<Attendance>, Fault> {
+        let config = self.engine.core.settings.markers.config();
+        let Some(micros) = id.parse().ok().filter(|_| age < config.quarantine()) else {
+            return Ok(None);
+        };
+
+        let counted = self.count(master, Channel::Ledger(micros), ledger::time_of(micros));
+        match counted.await? {
+            Some(count) if count.is_complete::<Full>(age, &config) => {
+                // Without the record, the next client counts again.
+                drop(self.engine.query(master, ledger::record_end(key, id)).await);
+                Ok(None)
+            }
+            count => Ok(count),
+        }
     }
 
     /// A new socket to `master` is about to take requests.
@@ -70,17 +115,18 @@ impl AdmissionDriver {
         }
     }
 
-    /// Enters this handle's locks, unless the master's ledger is known to list them.
+    /// Enters this handle's locks, unless the master's ledger is known to list them. Returns its ID.
     ///
     /// Returns `None` if the master has no ledger or has not answered. The next check then makes up for it.
-    pub(super) async fn relist(&self, master: usize) -> Option<()> {
+    pub(super) async fn relist(&self, master: usize) -> Option<String> {
         let engine = &self.engine;
         let key = engine.links()[master].ledger.key().cloned()?;
         let listed_in = self.state.borrow().known_ids[master].listed_in.clone();
 
+        let sent_at = clock::now();
         let read = Command::one(ledger::read_id(&key));
         let id = match parse::text(&engine.observe(master, read).await?) {
-            Some(id) if listed_in.as_deref() == Some(id) => return Some(()),
+            Some(id) if listed_in.as_deref() == Some(id) => return Some(id.to_owned()),
             Some(id) => id.to_owned(),
             None => {
                 let create = Command::one(ledger::tend(&key));
@@ -103,15 +149,16 @@ impl AdmissionDriver {
             engine.observe(master, command).await.is_some() || !lock.is_relied_on(clock::now())
         };
 
+        let mut is_complete = self.await_earlier_attempts(sent_at).await;
         let mut holds = engine.holds();
         holds.retain(|hold| hold.claim.granted.get().contains(master));
         holds.retain(|hold| !hold.claim.is_unlisted.load(Ordering::Relaxed));
-        let mut is_complete = true;
         for page in holds.chunks(LOCKS_PER_PAGE) {
             is_complete &= !join_all(page.iter().map(enter)).await.contains(&false);
         }
-        self.state.borrow_mut().known_ids[master].listed_in = is_complete.then_some(id);
-        Some(())
+        let listed_in = is_complete.then_some(id);
+        (self.state.borrow_mut().known_ids[master].listed_in).clone_from(&listed_in);
+        listed_in
     }
 
     /// The age of the master's ledger, if it may have replaced one that was evicted.

@@ -54,7 +54,8 @@ impl AdmissionDriver {
         statistics: bool,
     ) -> Result<Snapshot, Fault> {
         if !self.engine.group(master).confirms() {
-            return self.read_server(master, statistics).await;
+            let snapshot = self.read_server(master, statistics).await?;
+            return self.with_attendance(master, snapshot).await;
         }
 
         // A plain server can do without `INFO`, and its fault would advise the mode `off`.
@@ -69,7 +70,8 @@ impl AdmissionDriver {
             Fault::with_detail(FaultKind::NotAdmitted, detail)
         };
         let snapshot = self.read_group(master).await.map_err(keep_out)?;
-        Ok(self.with_earlier_cause(master, snapshot).await)
+        let snapshot = self.with_earlier_cause(master, snapshot).await;
+        self.with_attendance(master, snapshot).await
     }
 
     /// Reads and judges a master with confirmed writes (R31), by its links if the ACL allows that.

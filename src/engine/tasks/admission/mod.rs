@@ -7,6 +7,7 @@
 //! Invariant: a verdict is always about the current socket. A new socket resets it before any
 //! request is accepted, and requests that depend on it are never replayed.
 
+mod attendance;
 mod causes;
 mod checks;
 mod external;
@@ -15,6 +16,7 @@ mod holds;
 mod ledger;
 mod markers;
 mod max_ttl;
+mod put_back;
 mod relayed;
 mod script;
 mod state;
@@ -30,6 +32,7 @@ use crate::master::restart::snapshot::Snapshot;
 use crate::master::{AdmissionCheck, Fault, FaultKind, LEDGER_KEY};
 use crate::quorum::{Marker, MarkerState, Moment, Order, RestartPolicy, Write};
 use crate::sys::{clock, lock};
+use checks::Checks;
 use futures_util::StreamExt;
 use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
@@ -51,6 +54,7 @@ pub(crate) struct AdmissionDriver {
     wake: Notify,
     /// For each master, notified when a request has seen a replication link that is not recorded.
     pub(super) new_links: Vec<Arc<Notify>>,
+    checks: Vec<Checks>,
 }
 
 impl AdmissionDriver {
@@ -66,6 +70,7 @@ impl AdmissionDriver {
             is_stopping: Cell::new(false),
             wake: Notify::new(),
             new_links: engine.endpoints.iter().map(|_| Arc::default()).collect(),
+            checks: engine.endpoints.iter().map(|_| Checks::default()).collect(),
         };
         driver.publish();
         driver
@@ -96,7 +101,10 @@ impl AdmissionDriver {
     }
 
     pub(super) fn handle_disconnected(&self, master: usize) {
-        self.update(|state| state.give_up(master));
+        self.update(|state| {
+            state.remembered[master].handle_restored(false);
+            state.give_up(master);
+        });
         self.wake.notify_one();
     }
 
@@ -333,7 +341,8 @@ impl AdmissionDriver {
         {
             self.engine.notice(
                 "the masters have lost their restart markers, as in a flush or an eviction; new \
-                 locks wait until the holders of lost ones have had time to object",
+                 locks wait until the holders have answered a roll call. A database number of their \
+                 own spares locks every FLUSHDB",
             );
         }
     }

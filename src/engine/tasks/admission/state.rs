@@ -8,8 +8,8 @@ use crate::master::restart::repair::admission_of;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, QuarantineCause};
 use crate::quorum::{
-    Admission, InvalidMarker, Known, MarkerEditor, Moment, Observation, Order, Origin, Process,
-    Remembered, RestartPolicy, Verdict, Write,
+    Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Observation, Order, Origin,
+    Process, Remembered, RestartPolicy, Verdict, Write,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -84,19 +84,28 @@ impl State {
         }
     }
 
-    /// Replication makes a client object to any flush, since it may have been a failover. The
-    /// servers of external locks are often flushed caches, so there the known process rules that out.
+    /// Adds what this handle knows. The servers of external locks are often caches, whose flushes
+    /// must be cheap under any ACL.
     fn observe(&self, master: usize, snapshot: &Snapshot) -> Observation {
-        let known = self.known_ids[master].process.filter(|_| self.is_external);
+        let known = self.known_ids[master].process;
         let mut seen = snapshot.observation();
-        seen.replicated &= !known.is_some_and(|known| snapshot.process().continues(&known));
+        seen.is_known_term = known.is_some_and(|known| snapshot.process().continues(&known));
+        seen.are_holders_subscribed |= self.is_external;
         seen
+    }
+
+    /// The roll call in which keys may be put back, by the latest reading.
+    pub(super) fn roll_call_to_restore_in(&self, master: usize) -> Option<Marker> {
+        let seen = self.observe(master, self.snapshot(master)?);
+        (self.editor).roll_call_to_restore_in(&seen, &self.remembered[master], clock::now())
     }
 
     /// Reports a reading to the machine.
     fn handle_snapshot(&mut self, master: usize, snapshot: &Snapshot, now: Moment) {
         let mut seen = self.observe(master, snapshot);
-        seen.ledger_age = self.masters[master].ledger.as_ref().map(|it| it.age(now));
+        let ledger = self.masters[master].ledger.as_ref();
+        seen.ledger_age = ledger.map(|it| it.age(now));
+        seen.ledger_attendance = ledger.and_then(|it| it.attendance);
 
         let remembered = &mut self.remembered[master];
         if self.editor.membership(&seen, remembered, now).is_some() {
@@ -157,6 +166,7 @@ impl State {
             is_in_roll_call: matches!(self.machine.view(master).known, Known::Fresh(_)),
             rules_out_roll_call: self.machine.rules_out_roll_call(master),
             awaits_ledger: self.machine.awaits_ledger(master, now),
+            postponed: self.machine.postponed(master),
             grant_check: None,
         }
     }

@@ -9,6 +9,8 @@ fn admission(left: Duration, ledger_age: Duration) -> Admission {
     let since = facts("now").time.minus(QUARANTINE).plus(left);
     let reading = Reading {
         ledger_age: Some(ledger_age),
+        is_ledger_open: false,
+        postponed: None,
         ..reading(facts("now"), Some(member("now", since)), T, NOW)
     };
 
