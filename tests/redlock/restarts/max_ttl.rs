@@ -197,7 +197,13 @@ fn a_relayed_reading_is_quarantined_for_the_longer_of_its_own_and_the_recorded_m
 
     for (own, longer) in [(1_000, 600_000), (900_000, 900_000)] {
         let builder = Redlock::builder().max_ttl(ms(own));
-        let ruling = format!("{:?}", builder.judge(replies, None).unwrap().ruling);
+        let ruling = format!(
+            "{:?}",
+            builder
+                .judge(replies, Default::default(), None)
+                .unwrap()
+                .ruling
+        );
         let (_, left) = ruling.split_once("for another ").expect(&ruling);
         let seconds: u64 = left.split_once('.').unwrap().0.parse().unwrap();
         assert!(seconds > longer / 1_000 - 100, "{ruling}");

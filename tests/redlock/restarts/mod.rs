@@ -15,14 +15,16 @@ mod max_ttl;
 mod mid_attempt;
 mod moved_name;
 mod new_deployment;
+mod presence;
+mod put_back;
 mod quarantine;
 mod repair;
 
 use crate::fixture::{GENEROUS, builder_for};
 use crate::support::{ms, secs};
 use quorumlock::{
-    Answer, Builder, Error, Fault, FaultKind, Fence, MasterAddress, MasterAnswer, Membership,
-    QuarantineCause, Redlock, Restarts,
+    Answer, Builder, Error, Fault, FaultKind, Fence, Guard, Lock, MasterAddress, MasterAnswer,
+    Membership, QuarantineCause, Redlock, Restarts,
 };
 use quorumlock_masters::{Fleet, Server, Stopwatch};
 use std::time::Duration;
@@ -49,6 +51,20 @@ fn flush(servers: &[Server]) {
     for server in servers {
         command(server, "FLUSHDB");
     }
+}
+
+/// Takes `a`, once every master may vote.
+async fn hold_a(redlock: &Redlock, kind: fn(Lock) -> Lock) -> Guard {
+    crate::support::await_admission(redlock).await;
+    kind(redlock.lock("a")).try_acquire().await.unwrap()
+}
+
+/// Asserts that locks are granted long before a quarantine would end, and that `a` has a holder then.
+async fn assert_only_a_is_taken(rival: &Redlock) {
+    let other = rival.lock("b").wait(GENEROUS).acquire().await.unwrap();
+    let error = rival.lock("a").try_acquire().await.unwrap_err();
+    assert!(error.is_held(), "{error}");
+    other.release().await.unwrap();
 }
 
 /// Asserts that a single try for `a` meets a quarantine, and returns its cause.
