@@ -5,6 +5,10 @@ use super::guard::Guard;
 use super::handle::Redlock;
 use crate::engine::{Confirmation, EngineHandle, LockState, Recollection, Relayed, judge_relayed};
 use crate::error::Error;
+use crate::master::Group;
+use crate::master::restart::roll::Roll;
+use crate::quorum::{Attendance, Channel, Marker, Trace};
+use crate::sys::clock;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,6 +84,16 @@ impl ExternalLock {
         unlisted.await.map(drop)
     }
 
+    /// Whether a lock that has just ended without its key would have got that back after a flush.
+    ///
+    /// # Cancel safety
+    /// Once the future has been polled, the request is carried out.
+    pub async fn was_only_flushed(&self) -> Result<bool, Error> {
+        let (lock, now) = (Arc::clone(&self.state), clock::now());
+        let was_held = !self.state.core.is_forked() && lock.was_held_until(now);
+        Ok(was_held && self.state.core.was_only_flushed(lock, now).await?)
+    }
+
     /// Tells the handle that nobody relies on the lock any more.
     pub fn end(&self) {
         if !self.state.core.is_forked() {
@@ -108,6 +122,7 @@ impl Builder {
     /// The `replies` are `INFO all`, the two parts of `TIME`, and the values of `quorumlock:member`,
     /// `:lineage` and `:cause`. A missing key is an empty text, and a forbidden one is `None`. The
     /// caller must store the result's records atomically, or read again if the marker has changed.
+    /// `attendance` is its count of [`roll_call_names`](Self::roll_call_names) for that marker.
     ///
     /// # Errors
     /// If the replies do not show the server's process and its time.
@@ -115,9 +130,32 @@ impl Builder {
     pub fn judge(
         &self,
         replies: [Option<&str>; 6],
+        attendance: Attendance,
         earlier: Option<Recollection>,
     ) -> Result<Relayed, Error> {
-        judge_relayed(replies, earlier, |recorded| self.sole_editor(recorded))
-            .map_err(|fault| Error::configuration(fault.to_string()))
+        judge_relayed(replies, attendance, earlier, |recorded| {
+            self.sole_editor(recorded)
+        })
+        .map_err(|fault| Error::configuration(fault.to_string()))
+    }
+
+    /// What to count if `marker` is that of a roll call in this `database`: the subscribers who are
+    /// present, those who have answered, and then the hashes of the traces of detached locks.
+    #[doc(hidden)]
+    pub fn roll_call_names(
+        &self,
+        database: i64,
+        marker: &str,
+    ) -> Option<([String; 2], Vec<String>)> {
+        let marker = Marker::parse(marker.as_bytes())
+            .ok()
+            .filter(Marker::is_roll_call)?;
+        let config = self.sole_editor(Some(marker.max_ttl)).config();
+        let roll = Roll::of(database, &Group::default());
+        let channels = [Channel::Roll, Channel::Marker(marker.since)].map(|it| roll.name_of(it));
+        Some((
+            channels,
+            roll.hashes_of(Trace::Detached, marker.since, &config),
+        ))
     }
 }

@@ -9,6 +9,7 @@ use crate::settings::With;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use quorumlock::__private::{self as library, Ruling, settings::parse_restarts};
+use quorumlock::quorum::Attendance;
 use quorumlock::{Builder, Error, Redlock, Restarts, any};
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,32 +93,58 @@ impl ExternalLock {
         Ok(may_be_listed.then(start).transpose()?)
     }
 
+    fn was_only_flushed(&self) -> PyResult<Operation> {
+        let shared = Arc::clone(self.shared()?);
+        Ok(Operation::new(async move {
+            briefly(shared.0.was_only_flushed()).await
+        }))
+    }
+
     fn end(&self) -> PyResult<()> {
         self.shared().map(|shared| shared.0.end())
     }
 }
 
-/// `Builder::judge`, with the settings `restarts`, `max_ttl` and `next_max_ttl`.
-#[pyfunction]
-#[expect(clippy::type_complexity, reason = "the fields of `Relayed`")]
-pub(crate) fn judge(
-    settings: (String, Option<Duration>, Option<Duration>),
-    replies: [Option<String>; 6],
-    earlier: Option<&Recollection>,
-) -> Result<(RulingFields, Vec<[String; 2]>, Recollection, Duration), Failure> {
-    let (restarts, max_ttl, next_max_ttl) = settings;
+/// The settings `restarts`, `max_ttl` and `next_max_ttl`.
+type Policy = (String, Option<Duration>, Option<Duration>);
+
+fn builder((restarts, max_ttl, next_max_ttl): Policy) -> Builder {
     let restarts = parse_restarts(&restarts).ok();
-    let found = Redlock::builder()
+    Redlock::builder()
         .with(
             restarts.filter(|mode| *mode != Restarts::Off),
             Builder::restarts,
         )
         .with(max_ttl, Builder::max_ttl)
         .with(next_max_ttl, Builder::next_max_ttl)
-        .judge(
-            replies.each_ref().map(Option::as_deref),
-            earlier.map(|it| it.0),
-        )?;
+}
+
+/// `Builder::roll_call_names`.
+#[pyfunction]
+pub(crate) fn roll_call_names(
+    settings: Policy,
+    database: i64,
+    marker: &str,
+) -> Option<([String; 2], Vec<String>)> {
+    builder(settings).roll_call_names(database, marker)
+}
+
+/// `Builder::judge`. `counts` are the fields of its `Attendance`.
+#[pyfunction]
+#[expect(clippy::type_complexity, reason = "the fields of `Relayed`")]
+pub(crate) fn judge(
+    settings: Policy,
+    replies: [Option<String>; 6],
+    counts: (u64, u64, bool),
+    earlier: Option<&Recollection>,
+) -> Result<(RulingFields, Vec<[String; 2]>, Recollection, Duration), Failure> {
+    let attendance = Attendance {
+        present: counts.0,
+        answered: counts.1,
+        has_detached_lock: counts.2,
+    };
+    let replies = replies.each_ref().map(Option::as_deref);
+    let found = builder(settings).judge(replies, attendance, earlier.map(|it| it.0))?;
     let recollection = Recollection(found.recollection);
     Ok((
         fields(&found.ruling),

@@ -36,7 +36,7 @@ mod _native {
         acquisition::Acquisition,
         client::Client,
         credentials::ProviderCall,
-        external::{ExternalLock, Recollection, judge},
+        external::{ExternalLock, Recollection, judge, roll_call_names},
         guard::{Guard, Tether},
         holder::Observer,
         initialize::initialize,

@@ -205,9 +205,7 @@ impl Client {
             Request::Forget(lock) => self.cx.watchdog.remove(&lock),
             Request::Detach(lock) => {
                 self.cx.watchdog.remove(&lock);
-                for link in self.cx.links.iter_mut() {
-                    link.attend_with(|it| it.handle_detached(lock.valid_until(), now));
-                }
+                self.cx.leave_trace(lock.valid_until(), now);
                 lock.core.unlisted_holds.fetch_sub(1, Ordering::SeqCst);
             }
             Request::Wake => {}
@@ -329,8 +327,16 @@ impl Client {
     }
 
     /// The handle was closed, so its attempts must not wait for a roll call.
-    pub(super) fn handle_close(&mut self) {
+    pub(super) fn handle_close(&mut self, now: Moment) {
         self.roll_calls.handle_close();
+
+        // A lock without a watchdog may be meant to outlast the process, as Python hands one over.
+        let holds = self.cx.holds.iter(now).map(|(_, lock)| lock);
+        let unwatched = holds.filter(|lock| lock.is_held_at(now) && !lock.is_watched());
+        let until = unwatched.map(|lock| lock.valid_until()).max();
+        if let Some(until) = until.filter(|_| !self.cx.settings.is_external) {
+            self.cx.leave_trace(until, now);
+        }
     }
 
     /// A new socket to `master` has completed its handshake.
@@ -525,6 +531,13 @@ impl Context {
         for link in self.links.iter_mut() {
             let is_ahead = is_ahead(link);
             link.attend_with(|it| it.attend(is_ahead, until, now));
+        }
+    }
+
+    /// Shows every master that a detached lock is valid `until` then.
+    fn leave_trace(&mut self, until: Moment, now: Moment) {
+        for link in self.links.iter_mut() {
+            link.attend_with(|it| it.handle_detached(until, now));
         }
     }
 

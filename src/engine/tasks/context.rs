@@ -196,7 +196,7 @@ impl TaskContext {
     }
 
     pub(super) fn handle_close(&self) {
-        self.client().handle_close();
+        self.client().handle_close(clock::now());
     }
 
     pub(super) fn begin_attempt(&self, acquire: Acquire, counters: Counters) {

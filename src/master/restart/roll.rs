@@ -8,11 +8,12 @@ use super::marker::{own_time, server_time};
 use crate::master::{Group, Script, ask};
 use crate::quorum::{AdmissionConfig, Attendance, Channel, ServerTime, Trace};
 use redis::{Cmd, PushKind, Value};
+use sha1_smol::Sha1;
 use std::time::Duration;
 
-/// The permissions that presence takes, beyond those of restart detection.
+/// The permissions that a client needs to show its locks to a roll call.
 pub const ROLL_ACL: &str =
-    "+subscribe +unsubscribe +pubsub|numsub +script|load +script|exists &quorumlock:roll:*";
+    "+subscribe +unsubscribe +pubsub|numsub +script|load +script|exists +time &quorumlock:roll:*";
 
 /// What the text of every trace begins with.
 pub(crate) const TRACE_PREFIX: &str = "return redis.call('TIME') --";
@@ -106,7 +107,7 @@ impl Roll {
         cmd
     }
 
-    fn name_of(&self, channel: Channel) -> String {
+    pub(crate) fn name_of(&self, channel: Channel) -> String {
         match channel {
             Channel::Roll => self.name.clone(),
             Channel::Marker(since) => format!("{}:{}", self.name, since.as_millis()),
@@ -134,14 +135,18 @@ impl Roll {
         config: &AdmissionConfig,
     ) -> Cmd {
         let mut cmd = ask(&[b"SCRIPT", b"EXISTS"]);
-        for period in trace.periods_at(time, config) {
-            cmd.arg(
-                sha1_smol::Sha1::from(self.text_of(trace, period))
-                    .digest()
-                    .to_string(),
-            );
-        }
+        cmd.arg(self.hashes_of(trace, time, config));
         cmd
+    }
+
+    pub(crate) fn hashes_of(
+        &self,
+        trace: Trace,
+        time: ServerTime,
+        config: &AdmissionConfig,
+    ) -> Vec<String> {
+        let hash = |period| Sha1::from(self.text_of(trace, period)).digest().to_string();
+        trace.periods_at(time, config).map(hash).collect()
     }
 
     fn text_of(&self, trace: Trace, period: u64) -> String {

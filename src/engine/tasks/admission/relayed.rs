@@ -8,7 +8,7 @@ use super::external::MASTER;
 use crate::engine::shared::{Recollection, Ruling};
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{CAUSE_KEY, Fault, FaultKind, LINEAGE_KEY, QuarantineCause, ServerReport};
-use crate::quorum::{MARKER_KEY, MarkerEditor, RunId};
+use crate::quorum::{Attendance, MARKER_KEY, MarkerEditor, RunId};
 use crate::sys::clock;
 use redis::Value;
 use std::time::Duration;
@@ -29,10 +29,12 @@ pub struct Relayed {
 /// [`Builder::judge`](crate::Builder::judge) lists the replies. `editor` takes the recorded maximum TTL.
 pub(crate) fn judge_relayed(
     replies: [Option<&str>; 6],
+    attendance: Attendance,
     earlier: Option<Recollection>,
     editor: impl FnOnce(Option<Duration>) -> MarkerEditor,
 ) -> Result<Relayed, Fault> {
     let mut old = parse(replies)?;
+    old.attendance = attendance;
     let process = old.process();
     let lacks_lineage = old.report.has_lineage && old.keys.len() == 1;
     let marker = old.observation().marker;

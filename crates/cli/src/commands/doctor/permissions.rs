@@ -8,6 +8,9 @@ use super::readings::{Permission, Purpose};
 use super::scratch::{LIFETIME, remove};
 use crate::client::direct::{Connection, Entry};
 
+/// No roll call counts the subscribers of this channel.
+const ROLL_PROBE: &[u8] = b"quorumlock:roll:probe";
+
 /// Returns the result of each probe. The caller must delete `key`.
 pub(super) async fn try_all(
     entry: &Entry,
@@ -23,7 +26,7 @@ pub(super) async fn try_all(
     let queue = layout::queue_of(key);
     let holder = layout::holder_record_of(key);
     let marker = &entry.master.marker_key();
-    let commands: [(&'static str, Purpose, &[&[u8]]); 18] = [
+    let commands: [(&'static str, Purpose, &[&[u8]]); 20] = [
         (
             "SET",
             Purpose::Locks,
@@ -58,6 +61,12 @@ pub(super) async fn try_all(
             &[b"SET", marker, b"-", b"NX", b"XX"],
         ),
         ("TIME", Purpose::Restarts, &[b"TIME"]),
+        ("PUBSUB NUMSUB", Purpose::RollCalls, &[b"PUBSUB", b"NUMSUB"]),
+        (
+            "SCRIPT EXISTS",
+            Purpose::RollCalls,
+            &[b"SCRIPT", b"EXISTS", &[b'0'; 40]],
+        ),
         ("GET", Purpose::FairWaiting, &[b"GET", &queue]),
         ("GET", Purpose::Holders, &[b"GET", &holder]),
         ("PUBLISH", Purpose::WakeUps, &[b"PUBLISH", &channel, b""]),
@@ -77,12 +86,17 @@ pub(super) async fn try_all(
     }
     remove(conn, &counter).await;
     tried.extend(try_records(conn, marker).await);
-    let answer = entry.subscribe(&channel, reply_timeout).await;
-    tried.push(Permission {
-        command: "SUBSCRIBE",
-        purpose: Purpose::WakeUps,
-        answer,
-    });
+
+    for (purpose, channel) in [
+        (Purpose::WakeUps, &channel[..]),
+        (Purpose::RollCalls, ROLL_PROBE),
+    ] {
+        tried.push(Permission {
+            command: "SUBSCRIBE",
+            purpose,
+            answer: entry.subscribe(channel, reply_timeout).await,
+        });
+    }
     tried
 }
 

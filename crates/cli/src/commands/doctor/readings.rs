@@ -354,6 +354,8 @@ pub(super) enum Purpose {
     Repairs,
     /// Detecting restarts.
     Restarts,
+    /// Showing held locks to a roll call, and counting those of others.
+    RollCalls,
     /// The records of failovers and repairs, which all prefixes share.
     Records,
     /// Release notifications to waiters, over pub/sub.

@@ -52,6 +52,9 @@ class Health:
         self._due = float("inf")
 
     def probe(self, monitor: "Monitor", resource: bytes, now: float) -> None:
+        # A leader may take no other lock, whose grant would report that its key was put back.
+        for notice in self._client.take_notices():
+            log.warning("%s", notice)
         if now >= self._due and (reading := self._client.faults(resource)):
             self._due = now + PROBE_SECONDS
             monitor.when_ready(reading, self._report)

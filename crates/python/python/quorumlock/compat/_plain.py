@@ -1,7 +1,7 @@
 """The lock on a plain redis-py client: waiting for it, holding it and releasing it.
 
 Every grant, extension and release goes through that client. The library adds the queue, the
-watchdog, the ledger and an objection to flushes. Where it fails, the lock does without those.
+watchdog, the ledger and an answer to flushes. Where it fails, the lock does without those.
 
 The ledger lists only the lock of a `with` block. Any other may be released by another process with
 a bare DEL, which would leave its entry. Where a TTL would expose such a key to eviction, the
@@ -223,9 +223,17 @@ class _PlainLock(_Tries):
                 await self._reply(self._replaced.do_release(self, expected))
         except LockNotOwnedError:
             await self._wait_quietly(unlisting)
-            raise
-        if unlisting:
-            await self._wait_quietly(unlisting)
+            if held or not await self._was_only_flushed(external):
+                raise
+        else:
+            if unlisting:
+                await self._wait_quietly(unlisting)
+
+    async def _was_only_flushed(self, external: ExternalLock | None) -> bool:
+        """Whether the library would have put the key back, had the lock been held for longer."""
+        with contextlib.suppress(Error):
+            return bool(external and await self._wait(external.was_only_flushed()))
+        return False
 
     async def _let_go(self, external: ExternalLock | None) -> None:
         """Tells the library of a release that a subclass has made by itself."""

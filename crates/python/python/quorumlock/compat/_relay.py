@@ -11,7 +11,7 @@ from typing import Any
 
 from redis.exceptions import NoPermissionError, NoScriptError, ResponseError
 
-from .._native import judge
+from .._native import judge, roll_call_names
 from . import _script
 from ._server import AGAIN, UNWATCHED, Ruling, Server
 
@@ -60,9 +60,11 @@ class Judge:
         state = " ".join([str(info["run_id"]), str(info.get("master_replid")), marker])
         unwritten = history.unwritten[1] if history.unwritten[0] == state else {}
         stored = dict(zip(_RECORDS, values, strict=True)) | unwritten
+        counts = await self._count_holders(server, marker)
         try:
             arguments = [_unparse(info), seconds, micros, *stored.values()]
-            fields, records, known, max_ttl = judge(server.policy, arguments, history.recollection)
+            judged = judge(server.policy, arguments, counts, history.recollection)
+            fields, records, known, max_ttl = judged
         except ValueError:
             return _NO_INFO, None
         ruling = Ruling(*fields)
@@ -79,6 +81,16 @@ class Judge:
 
         # The sighting is out of date once the marker has changed.
         return AGAIN if ruling.kind == "granted" and records else ruling, max_ttl
+
+    async def _count_holders(self, server: Server, marker: str) -> tuple[int, int, bool]:
+        """Returns who is present in a roll call, who has answered, and whether a lock is detached."""
+        database = int(self.redis.connection_pool.connection_kwargs.get("db") or 0)
+        if names := roll_call_names(server.policy, database, marker):
+            channels, hashes = names
+            with contextlib.suppress(ResponseError):  # Such a user ends a roll call by time.
+                (_, present), (_, answered) = await self._reply(self.redis.pubsub_numsub(*channels))
+                return present, answered, any(await self._reply(self.redis.script_exists(*hashes)))
+        return 0, 0, False
 
     async def _call_relay(self, *arguments: str) -> Any:
         # The lock's key leads a proxy to the right server.

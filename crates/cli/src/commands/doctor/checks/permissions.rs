@@ -1,6 +1,6 @@
 //! Checks ACL permissions, and that the servers accept writes.
 
-use quorumlock::__private::Reason;
+use quorumlock::__private::{ROLL_ACL, Reason};
 use quorumlock::FaultKind;
 
 use crate::commands::doctor::findings::{Finding, Level, group_equal, list, on, unknown};
@@ -114,6 +114,7 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
         Purpose::Notes,
         Purpose::Repairs,
         Purpose::Restarts,
+        Purpose::RollCalls,
         Purpose::Records,
         Purpose::WakeUps,
         Purpose::FairWaiting,
@@ -167,6 +168,11 @@ fn finding(
             "Without the marker, clients refuse the master. Without INFO, they identify it by a loaded script, and cannot follow a moved name.",
             "+info +time +get +set +eval ~quorumlock:member",
         ),
+        Purpose::RollCalls => (
+            "quorumlock:roll:*",
+            "After a flush, a frozen or distant holder can get a rival. Any running holder loses its lock, and stops all locks for the maximum TTL.",
+            ROLL_ACL,
+        ),
         Purpose::Records => (
             "a shared record",
             "Without the lineage, a server that has had replication can refuse every lock. Without the others, fencing tokens can jump needlessly, and periodic jobs be refused.",
@@ -203,6 +209,7 @@ fn finding(
         Purpose::Fences
         | Purpose::Notes
         | Purpose::Restarts
+        | Purpose::RollCalls
         | Purpose::Records
         | Purpose::WakeUps => Finding::warning("rights", indices, what),
     };
