@@ -106,7 +106,7 @@ const LESSONS = [
     question: `No connection has broken. Does ${B} get the lock?`,
     outcome: `Both hold the lock, as after an <a href="#scenario=eviction">eviction</a>.`,
     conclusion: `quorumlock meets an eviction with a <a href="#scenario=eviction-ledger">ledger</a>, and a flush with a
-      <a href="#scenario=flush-roll-call">roll call</a>, which a <a href="#scenario=flush-frozen-holder">frozen holder</a> misses.`,
+      <a href="#scenario=flush-roll-call">roll call</a>, which here misses a <a href="#scenario=flush-frozen-holder">frozen holder</a>; real clients wait for it.`,
   },
   {
     name: "a3",
