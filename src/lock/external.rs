@@ -37,7 +37,7 @@ impl ExternalLock {
         })
     }
 
-    /// Says whether the grant counts. If it may, the handle objects to the lock's loss from now on.
+    /// Says whether the grant counts. If it may, the handle answers for the lock in roll calls.
     ///
     /// # Cancel safety
     /// Once the future has been polled, the request is carried out.

@@ -15,7 +15,8 @@ use std::time::Duration;
 /// The result of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Released {
-    /// A quorum of masters still had our token, and deleted it.
+    /// A quorum of masters still had our token, and deleted it. Or the only master has just been
+    /// flushed, and the key would have been put back.
     WasOurs,
     /// The lock was already lost: fewer than a quorum of masters still had our token.
     NoLongerOurs,
@@ -325,6 +326,10 @@ impl Guard {
     ///
     /// A slow master may get the key only after the adopter's release, and then keeps it for its
     /// TTL. To prevent that, [`close`](crate::Redlock::close) the handle before passing the parts on.
+    ///
+    /// Nobody answers a roll call for a detached lock. So a flush pauses all locks for the maximum
+    /// TTL while it is valid, or while its expiry is in the present hour of the server's clock,
+    /// even if it has been released.
     ///
     /// # Examples
     /// A cooldown, which refuses further calls for ten seconds. Dropping the guard would release

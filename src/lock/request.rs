@@ -200,6 +200,7 @@ impl Lock {
     /// Sets the maximum time to wait for the lock; zero tries once.
     ///
     /// The roll call of new or emptied masters does not count, up to 6 s with the default settings.
+    /// One that goes on for a frozen holder or a detached lock does.
     ///
     /// This locks nothing yet: it returns the request, to [`acquire`](Self::acquire) or run.
     ///

@@ -160,6 +160,9 @@ For scripts that cannot use `run`. The lock is extended only if you call
 `extend`, and your work is not stopped if it is lost. The recorded pid is that
 of this command, which exits at once, so name your job with --label.
 
+No process answers for this lock after a flush. So a flush pauses all locks for
+the maximum TTL, until the hour in which the lock expires is over.
+
 Prints shell assignments: token=…, validity_ms=… (how long the lock is safe to
 rely on) and, with --fenced, fence=…. On failure, standard output is empty and
 `eval` would succeed, so check the exit status first, as in the example.
@@ -182,7 +185,9 @@ pub(crate) const EXTEND: &str = "\
 Extend a previously acquired lock.
 
 Exits with 76 if the token no longer owns the lock on a quorum of masters.
-Prints validity_ms=…. With --json: {resource, token, validity_ms}.";
+Prints validity_ms=…. With --json: {resource, token, validity_ms}.
+
+As after `acquire`, a flush then pauses all locks for the maximum TTL.";
 
 pub(crate) const EXTEND_EXAMPLES: &str = "\
 Example:
@@ -395,6 +400,9 @@ failed over. Running clients notice within a second. The masters record
 warning; if you state none, nothing is admitted. So --max-ttl 60s ends the
 quarantine of a maximum that was far too long. That is safe only after all
 clients, and all work under their locks, have stopped.
+
+This also ends a roll call that waits for a frozen holder or a detached lock,
+which can then get a second holder. That of a new ledger goes on.
 
 A replicated group that is the only master needs this once: when it is new, or
 when all its clients have had ?replicas= added to the URL. There you also vouch

@@ -78,7 +78,7 @@ pub(crate) struct Globals {
     /// Restart policy: default, strict, off or watchful [variable: QUORUMLOCK_RESTARTS]
     ///
     /// default quarantines a restarted master for the maximum TTL. New or emptied masters vote after
-    /// a roll call of 2s, unless a running client knows of a loss. strict quarantines those too,
+    /// a roll call of at least 2s, which waits for the holders. strict quarantines those instead,
     /// unless you run `masters admit`. watchful also detects a master that was replaced behind an open
     /// connection. off disables the checks, and is safe only if every write is fsynced and no master
     /// ever fails over or returns without its data. Use the same policy on all clients.

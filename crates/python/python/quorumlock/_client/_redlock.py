@@ -45,8 +45,9 @@ class Redlock:
     connects at its first use in each process.
 
     New Redis servers look like emptied ones. Unless `quorumlock masters admit` has said that they
-    are new, their first lock takes 2 s, in which the holders of lost locks can object. So does the
-    first after a flush. That time does not count against `wait`.
+    are new, their first lock takes 2 s, in which holders can put lost keys back or object. So does
+    the first after a flush. That time does not count against `wait`. A frozen holder or a detached
+    lock prolongs it to at most the maximum TTL, and that does count.
 
     A pickled copy is a new client with the same settings, passwords and provider included.
 
