@@ -15,7 +15,7 @@ from redis.retry import Retry
 
 import servers
 from proxy import Proxy
-from quorumlock import LockLost, Redlock, compat
+from quorumlock import Redlock, compat
 from quorumlock._runtime import _clock
 from quorumlock.compat import _mirror, _server
 
@@ -241,9 +241,18 @@ def test_flush_during_the_fault_waits_for_the_holders_of_other_processes(site):
     with Redlock(f"redis://127.0.0.1:{site.port}") as native, closed(site):
         held = native.lock("app:k").acquire()
         site.admin.flushall()
-        assert not site.is_granted()
-        with pytest.raises(LockLost):
-            held.release()
+        assert not site.client.lock("app:k", timeout=30).acquire(blocking=False)
+        held.release()
+
+
+def test_roll_call_during_the_fault_waits_for_a_subscriber_that_does_not_answer(site):
+    site.mark(seconds_ago=3600)
+    with site.admin.pubsub() as frozen:
+        frozen.subscribe("quorumlock:roll:0")
+        assert frozen.get_message(timeout=20)
+        with closed(site), pytest.raises(redis.ConnectionError, match="1 holder that has not"):
+            site.admin.flushall()
+            site.client.lock("app:k", timeout=30).acquire(blocking=False)
 
 
 def test_known_restart_overrides_the_roll_call_of_a_newcomer(site):

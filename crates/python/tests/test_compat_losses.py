@@ -6,6 +6,7 @@ import time
 import pytest
 import redis
 from redis.backoff import NoBackoff
+from redis.exceptions import LockNotOwnedError
 from redis.retry import Retry
 
 import servers
@@ -56,15 +57,16 @@ def django(url):
 
 
 @pytest.mark.parametrize(
-    "hold",
+    ("hold", "outcome"),
     [
-        "lock = cache.lock('k').__enter__()",
-        "lock = cache.lock('k', timeout=50).__enter__()",
-        "cache.lock('k', timeout=3600).acquire(token='mine')",
-        "lock = cache.lock('k', timeout=0.5); lock.acquire(); lock.extend(50)",
+        ("lock = cache.lock('k').__enter__()", "False"),
+        ("lock = cache.lock('k', timeout=50).__enter__()", "False"),
+        ("lock = cache.lock('k', timeout=0.5); lock.acquire(); lock.extend(50)", "False"),
+        # Another process may have released this one, so its key is not put back.
+        ("cache.lock('k', timeout=3600).acquire(token='mine')", "quarantined after a flush"),
     ],
 )
-def test_cache_clear_gives_no_second_holder(program, hold):
+def test_cache_clear_gives_no_second_holder(program, hold, outcome):
     with servers.master() as server:
         code = f"""
         with cache.lock("earlier", timeout=50):
@@ -82,7 +84,26 @@ def test_cache_clear_gives_no_second_holder(program, hold):
         except redis.ConnectionError as error:
             print(error)
         """
-        assert "quarantined after a flush" in program(django(server.url) + code).stdout.read()
+        assert outcome in program(django(server.url) + code).stdout.read()
+
+
+@pytest.mark.parametrize("timeout", [None, 50])
+def test_block_may_end_with_a_flush_but_not_with_a_delete(timeout):
+    with servers.master() as server, compat.Redis.from_url(server.url) as client:
+        for _ in range(2):
+            with client.lock("k", timeout=timeout):
+                client.flushdb()
+        with pytest.raises(LockNotOwnedError), client.lock("k", timeout=timeout):
+            client.delete("k")
+
+
+def test_wait_in_the_queue_does_not_prolong_the_next_flush():
+    with servers.master() as server, compat.Redis.from_url(server.url) as client:
+        client.set("k", "other", px=1500)
+        with client.lock("k", timeout=50):
+            pass
+        client.flushdb()
+        assert is_granted(client, timeout=50)
 
 
 @pytest.mark.parametrize("has_replica", [False, True])

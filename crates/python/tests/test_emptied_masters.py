@@ -2,13 +2,15 @@
 
 import asyncio
 import contextlib
+import os
+import signal
 import time
 
 import pytest
 import redis
 
 import servers
-from quorumlock import AlreadyDone, LockLost, NoQuorum, Redlock
+from quorumlock import AlreadyDone, LockHeld, LockLost, NoQuorum, Redlock
 from quorumlock.testing import InMemory
 
 # Its period began before any server of these tests, and outlasts the test.
@@ -59,9 +61,51 @@ def test_young_server_refuses_an_at_most_once_job_until_it_is_forgotten():
 
 
 @pytest.mark.parametrize("watchdog", [True, False])
-@pytest.mark.parametrize("count", [1, 3])
-def test_flush_under_a_long_hold_gives_no_second_holder(count, watchdog):
-    with servers.masters(count, declared=False) as masters:
+def test_holder_keeps_its_lock_through_a_flush_of_the_only_server(watchdog, caplog):
+    with servers.master() as master, Redlock(master.url) as redlock, Redlock(master.url) as rival:
+        with redlock.lock("k", watchdog=watchdog):
+            flush(master)
+            with pytest.raises(LockHeld):
+                rival.lock("k", wait=0).acquire()
+            servers.wait_until(lambda: "put 1 held lock back" in caplog.text)
+            flush(master)  # As the block's last line.
+
+
+def test_flush_gives_a_frozen_process_no_rival(program):
+    with servers.master() as master, Redlock(master.url) as rival:
+        code = """
+            import logging, signal
+            logging.disable()
+            with redlock.lock("k"):
+                os.kill(os.getpid(), signal.SIGSTOP)
+                input()
+        """
+        holder = program(code, urls=[master.url])
+        os.waitid(os.P_PID, holder.pid, os.WSTOPPED)
+        flush(master)
+        with pytest.raises(NoQuorum, match="1 holder that has not answered"):
+            rival.lock("k", wait=0).acquire()
+
+        holder.send_signal(signal.SIGCONT)
+        with rival.lock("other", wait=20), pytest.raises(LockHeld):
+            rival.lock("k", wait=0).acquire()
+        holder.stdin.write("\n")
+        holder.stdin.flush()
+        holder.finish()
+
+
+def test_flush_gives_a_lock_that_was_handed_over_no_rival(program):
+    with servers.master() as master, Redlock(master.url) as rival:
+        code = 'held = redlock.lock("k", watchdog=False).acquire()'
+        program(code, urls=[master.url]).finish()
+        flush(master)
+        with pytest.raises(NoQuorum, match="detached lock"):
+            rival.lock("k", wait=0).acquire()
+
+
+@pytest.mark.parametrize("watchdog", [True, False])
+def test_flush_of_several_masters_gives_no_second_holder(watchdog):
+    with servers.masters(3, declared=False) as masters:
         urls = [master.url for master in masters]
         with Redlock(urls) as redlock:
             held = redlock.lock("k", watchdog=watchdog).acquire()

@@ -235,7 +235,7 @@ def test_default_sigpipe_and_a_master_that_keeps_disconnecting(program):
                 admin, kills = redis.Redis("127.0.0.1", port={master.port}), 0
                 while kills < 5:
                     await asyncio.sleep(0.01)
-                    kills += admin.client_kill_filter(_type="normal")
+                    kills += admin.client_kill_filter(user="default", skipme=True)
             asyncio.run(main())
             for thread in set(os.listdir("/proc/self/task")) - {{str(os.getpid())}}:
                 status = open(f"/proc/self/task/{{thread}}/status").read()

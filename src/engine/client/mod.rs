@@ -329,6 +329,7 @@ impl Client {
     /// The handle was closed, so its attempts must not wait for a roll call.
     pub(super) fn handle_close(&mut self, now: Moment) {
         self.roll_calls.handle_close();
+        self.cx.linger = Linger::default();
 
         // A lock without a watchdog may be meant to outlast the process, as Python hands one over.
         let holds = self.cx.holds.iter(now).map(|(_, lock)| lock);

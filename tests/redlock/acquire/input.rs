@@ -42,6 +42,7 @@ impl Watched {
                 .iter()
                 .filter(|command| !command.mentions("witness"))
                 .filter(|command| !command.mentions(MARKER))
+                .filter(|command| !command.text().ends_with("SUBSCRIBE quorumlock:roll:0"))
                 .filter(|command| !handshake.contains(&command.name().as_str()))
                 .map(Request::text)
                 .collect();

@@ -26,6 +26,13 @@ fn check_replica(error: &Error, index: usize, of: &Server) {
     assert!(fault.to_string().contains(&port), "{fault}");
 }
 
+/// A holder's socket is subscribed.
+fn disconnect_clients(server: &Server) {
+    for kind in ["normal", "pubsub"] {
+        server.command(&["CLIENT", "KILL", "TYPE", kind]).unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_33_a_replica_is_no_master() {
     let fleet = Fleet::start(3);
@@ -67,9 +74,7 @@ async fn case_33_a_replicas_zero_does_not_say_that_the_lock_was_lost() {
     for replica in &fleet[1..3] {
         replicate(&fleet[3], replica);
         // As a sentinel does when it turns a server into a replica.
-        replica
-            .command(&["CLIENT", "KILL", "TYPE", "normal"])
-            .unwrap();
+        disconnect_clients(replica);
     }
     let failed = async || {
         let status = redlock.status("a").await.unwrap();
@@ -103,9 +108,7 @@ async fn case_33_pending_deletes_reach_a_demoted_master_after_promotion() {
     // Its new primary is unreachable, so it keeps its data.
     let demoted = &fleet[1];
     demoted.command(&["REPLICAOF", "127.0.0.1", "1"]).unwrap();
-    demoted
-        .command(&["CLIENT", "KILL", "TYPE", "normal"])
-        .unwrap();
+    disconnect_clients(demoted);
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     assert!(eventually(SHORTLY, || fleet.holders("a") == [1]));
     // Several attempts to connect find a replica.

@@ -46,7 +46,7 @@ struct Sent {
     words: Vec<String>,
 }
 
-/// Client commands from MONITOR, excluding handshakes and calls from scripts.
+/// Client commands from MONITOR, excluding handshakes, restart protection and calls from scripts.
 fn from_clients(monitor: &Monitor) -> Vec<Sent> {
     let sent = monitor.lines().into_iter().filter_map(|line| {
         let (head, _) = line.split_once("] ")?;
@@ -58,7 +58,7 @@ fn from_clients(monitor: &Monitor) -> Vec<Sent> {
     });
     let is_handshake = |words: &[String]| {
         HANDSHAKE.contains(&words[0].as_str())
-            || words[1] == "quorumlock:member"
+            || ["quorumlock:member", "quorumlock:roll:0"].contains(&words[1].as_str())
             || is_about_the_marker(words)
     };
     sent.filter(|sent| sent.from != "lua" && !is_handshake(&sent.words))

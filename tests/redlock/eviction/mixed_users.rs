@@ -184,7 +184,7 @@ async fn a_release_removes_the_entry_from_before_the_master_ceased_to_evict() {
 
     // The client replaces its socket, and then enters no more locks.
     command(&fleet[0], "CONFIG SET maxmemory-policy noeviction");
-    command(&fleet[0], "CLIENT KILL TYPE normal");
+    command(&fleet[0], "CLIENT KILL TYPE pubsub");
     let _unlisted = holder.lock("b").wait(GENEROUS).acquire().await.unwrap();
     assert_eq!(listed(&fleet[0]), ["locks:a"]);
 

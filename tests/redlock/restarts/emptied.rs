@@ -11,7 +11,7 @@ use crate::support::{await_admission, eventually};
 use quorumlock::{
     Guard, Lock, Membership, Period, PeriodState, QuarantineCause, Redlock, Restarts,
 };
-use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
+use quorumlock_masters::{Close, Fleet, Network, Rule, Stopwatch};
 use std::time::{Duration, SystemTime};
 
 /// Holds `a` on every master.
@@ -23,8 +23,8 @@ async fn hold(fleet: &Fleet, redlock: &Redlock, kind: fn(Lock) -> Lock) -> Guard
 }
 
 /// A rival that comes at once must find a quarantine, whether it was connected or not.
-async fn assert_flush_is_quarantined(masters: usize, kind: fn(Lock) -> Lock) {
-    let fleet = undeclared(masters);
+async fn assert_flush_is_quarantined(kind: fn(Lock) -> Lock) {
+    let fleet = undeclared(3);
     let holder = ordinary(fleet.urls()).await;
     let connected = ordinary(fleet.urls()).await;
     let _guard = hold(&fleet, &holder, kind).await;
@@ -36,12 +36,11 @@ async fn assert_flush_is_quarantined(masters: usize, kind: fn(Lock) -> Lock) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flush_gives_no_second_holder() {
+async fn a_flush_of_several_masters_gives_no_second_holder() {
     tokio::join!(
-        assert_flush_is_quarantined(1, |lock| lock),
-        assert_flush_is_quarantined(3, |lock| lock),
-        assert_flush_is_quarantined(1, Lock::without_watchdog),
-        assert_flush_is_quarantined(1, Lock::shared),
+        assert_flush_is_quarantined(|lock| lock),
+        assert_flush_is_quarantined(Lock::without_watchdog),
+        assert_flush_is_quarantined(Lock::shared),
     );
 }
 
@@ -52,33 +51,38 @@ async fn a_holder_objects_even_if_it_has_learned_of_its_loss() {
     let holder = ordinary(fleet.urls()).await;
     let guard = hold(&fleet, &holder, |lock| lock).await;
 
-    flush(&fleet);
+    command(&fleet[0], "DEL a");
     assert!(guard.extend(secs(30)).await.unwrap_err().is_lost());
+    flush(&fleet);
     quarantine_of(&ordinary(fleet.urls()).await).await;
 }
 
 /// The handle begins the roll call itself, before its lock is a second old.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_objects_to_its_own_roll_call() {
-    let fleet = Fleet::start(1);
+    let fleet = Fleet::start(3);
     let holder = ordinary(fleet.urls()).await;
     let _guard = hold(&fleet, &holder, |lock| lock).await;
 
     flush(&fleet);
     let error = holder.lock("b").try_acquire().await.unwrap_err();
-    assert!(is_quarantined(holder.memberships()[0]), "{error}");
+    assert!(
+        holder.memberships().into_iter().any(is_quarantined),
+        "{error}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_adopter_of_a_lock_objects() {
+async fn the_adopter_of_a_lock_puts_it_back() {
     let fleet = Fleet::start(1);
     let first = ordinary(fleet.urls()).await;
     let parts = hold(&fleet, &first, |lock| lock).await.into_parts();
     let adopter = ordinary(fleet.urls()).await;
-    let _guard = adopter.adopt(parts).await.unwrap();
+    let guard = adopter.adopt(parts).await.unwrap();
 
     flush(&fleet);
-    quarantine_of(&first).await;
+    assert!(eventually(GENEROUS, || fleet[0].exists("a")).await);
+    assert_eq!(fleet[0].get("a").unwrap(), guard.token().as_bytes());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -147,13 +151,14 @@ async fn tokens_rise_over_a_flush_without_a_scan_or_a_note() {
     assert!(next_token(&ordinary(fleet.urls()).await, "a").await > first);
 }
 
-/// The holder is cut off during the roll call.
+/// The holder is cut off during the roll call, and the server has closed its socket.
 async fn after_missed_roll_call() -> (Network, Redlock, Guard) {
     let network = Network::start(1);
     let holder = ordinary(network.relay_urls()).await;
     let guard = hold(&network, &holder, Lock::without_watchdog).await;
 
-    network.relays[0].both(Rule::Hold);
+    network.relays[0].refuse(true);
+    network.relays[0].cut(Close::Reset);
     flush(&network);
     let rival = ordinary(network.urls()).await;
     drop(rival.lock("b").try_acquire().await.unwrap());
@@ -163,7 +168,7 @@ async fn after_missed_roll_call() -> (Network, Redlock, Guard) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_objection_starts_the_quarantine() {
     let (network, holder, _guard) = after_missed_roll_call().await;
-    network.relays[0].heal();
+    network.relays[0].refuse(false);
     until(&holder, 0, is_quarantined).await;
     quarantine_of(&ordinary(network.urls()).await).await;
 }
@@ -177,7 +182,7 @@ async fn a_late_objection_leaves_a_manual_admission_alone() {
 
     // The second check after the one that has looked for the key shows that nothing has followed.
     let relay = &network.relays[0];
-    relay.heal();
+    relay.refuse(false);
     let has_looked = || {
         let reads = relay.log_of("GET");
         reads.iter().skip_while(|read| read.args[1] != b"a").count() > 2
@@ -199,11 +204,12 @@ async fn a_flush_during_a_quarantine_stays_quarantined() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flush_is_quarantined_with_replication_and_in_the_cautious_modes() {
+async fn a_flush_is_quarantined_in_the_cautious_modes_and_with_replication_but_no_presence() {
     for restarts in [Restarts::Guarded, Restarts::Watchful, Restarts::Strict] {
         let servers = pair();
         if restarts == Restarts::Guarded {
             follow(&servers[1], &servers[0]);
+            command(&servers[0], "ACL SETUSER default -subscribe");
         }
         let urls = [servers[0].url()];
         await_admission(&ordinary(urls.clone()).await).await;

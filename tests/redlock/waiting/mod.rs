@@ -59,7 +59,7 @@ pub(crate) async fn await_waiters_behind(servers: &[Server], resource: &str, cou
 
 /// How many channels of ours anybody is subscribed to.
 pub(crate) fn channels(server: &Server) -> usize {
-    channels_like(server, "quorumlock:*")
+    channels_like(server, "quorumlock:free:*")
 }
 
 fn channels_like(server: &Server, pattern: &str) -> usize {

@@ -45,7 +45,9 @@ pub(super) fn of(deployment: &Deployment, findings: &[Finding]) -> Guarantee {
     } else {
         let limit = match deployment.restarts {
             Restarts::Strict => "also after restarts",
-            _ => "unless the masters are emptied while the holder is frozen, cut off or detached",
+            _ => {
+                "unless the masters lose their data while the holder is disconnected, or restart empty while it is frozen or detached"
+            }
         };
         (
             "independent",

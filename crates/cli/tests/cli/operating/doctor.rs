@@ -244,7 +244,8 @@ fn lists_and_settings_that_do_not_fit_are_named() {
 #[test]
 fn users_with_few_rights_get_an_answer_too() {
     const LOCKS: &str = "+set +get +del +pttl +pexpire +eval";
-    const REST: &str = "+incr +info +time +publish +subscribe +unsubscribe &quorumlock:free:*";
+    const REST: &str = "+incr +info +time +publish +subscribe +unsubscribe &quorumlock:free:* \
+                        +pubsub|numsub +script|load +script|exists &quorumlock:roll:*";
     let rights = [
         format!("~* {LOCKS} {REST}"),
         format!("~* {LOCKS} {REST} -info"),
@@ -283,6 +284,7 @@ fn users_with_few_rights_get_an_answer_too() {
     report.assert_finding("danger", "rights", &[2], "PEXPIRE");
     report.assert_finding("warning", "rights", &[3], "quorumlock:member");
     report.assert_finding("warning", "rights", &[3], "SUBSCRIBE");
+    report.assert_finding("warning", "rights", &[3], "quorumlock:roll:*");
     assert!(!report.said.out.contains("s3cret"), "{:?}", report.said);
 }
 

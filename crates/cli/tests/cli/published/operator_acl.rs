@@ -6,13 +6,12 @@ use quorumlock_masters::{Fleet, Server, eventually};
 use std::collections::BTreeSet;
 
 /// Operator-only permissions, each with the `doctor` check that needs it.
-const NEEDED_FOR: [(&str, &str); 6] = [
+const NEEDED_FOR: [(&str, &str); 5] = [
     ("+scan", "endless"),
     ("+getrange", "endless"),
     ("+config|get", "persistence"),
     ("+slowlog|get", "stalls"),
     ("+latency|latest", "stalls"),
-    ("+pubsub|numsub", "sentinel"),
 ];
 
 #[test]

@@ -81,7 +81,7 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
 ];
 
 /// Rights that have a fallback, or that only a master that can evict needs. These tests leave them out.
-const WITH_FALLBACK: [&str; 10] = [
+const WITH_FALLBACK: [&str; 12] = [
     "+hget",
     "+hset",
     "+hdel",
@@ -92,6 +92,8 @@ const WITH_FALLBACK: [&str; 10] = [
     "+script|load",
     "+script|exists",
     "~quorumlock:script",
+    "+pubsub|numsub",
+    "&quorumlock:roll:*",
 ];
 /// Rights that matter only after a restart or failover, where other tests remove them.
 const FOR_RECOVERY: [&str; 4] = [

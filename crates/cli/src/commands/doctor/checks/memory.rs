@@ -51,7 +51,7 @@ pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
                 "The holder of an evicted lock loses it. The ledger keeps other holders out, except other libraries and releases before 0.2."
             }
             _ => {
-                "The holder of an evicted lock loses it. If the ledger is evicted too, locks pause, and a frozen or detached holder is not protected. After any eviction, tokens follow the clock and an at-most-once job is refused whenever its record is gone."
+                "The holder of an evicted lock loses it. If the ledger is evicted too, locks pause, and a holder that is disconnected or cannot subscribe may get a rival. After any eviction, tokens follow the clock and an at-most-once job is refused whenever its record is gone."
             }
         };
         findings.push(finding.with_advice(why, fix));
