@@ -8,12 +8,15 @@
 //! Each claim must hold under all rules, and fail when its rule is removed.
 #![expect(clippy::print_stdout, reason = "state counts, for `--nocapture`")]
 
+mod process;
+mod time;
 mod world;
 
 use super::admission::without;
 use super::engine::{self, Successor, World};
 use quorumlock::quorum::{Full, MarkerState, Origin, Rules};
-use world::{Fault, Key, Server, State, T, server_time};
+use time::server_time;
+use world::{Fault, Key, Server, State, T};
 
 without! {
     NoRecordedScript: RECORDED_SCRIPT;
@@ -155,7 +158,7 @@ impl<R: Rules> World for Model<R> {
 /// A shortest counterexample. Without one, the claim must have been threatened.
 fn search<R: Rules>(bounds: Bounds) -> Option<String> {
     let mut server = Server::default();
-    (server.has_replica, server.evicts) = (bounds.has_replica, bounds.evicts);
+    (server.process.has_replica, server.evicts) = (bounds.has_replica, bounds.evicts);
     let mut model = Model::<R> {
         bounds,
         first: State::deployed(server, bounds.has_info),

@@ -3,34 +3,17 @@
 //! Times are ticks since the start, and markers are compared as they are. A script is named after the
 //! process that has loaded it.
 
+use super::process::Process;
+use super::time::{self, TICK, moment};
 use quorumlock::quorum::{
-    Admission, AdmissionConfig, Drift, Known, Marker, MarkerEditor, Moment, Observation,
-    Remembered, RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Verdict, View,
+    Admission, Known, Marker, MarkerEditor, Observation, Remembered, Rules, RunId, Verdict, View,
 };
-use std::time::Duration;
 
-/// With the drift allowance, a roll call is one tick and a quarantine is [`T`].
-const TICK: Duration = Duration::from_millis(1_002);
 /// The lifetime of a lock, in ticks.
 pub(super) const T: u8 = 2;
 
-pub(super) fn server_time(tick: u8) -> ServerTime {
-    ServerTime::from_millis(1_000_000).plus(TICK * u32::from(tick))
-}
-
-fn moment(tick: u8) -> Moment {
-    Moment::ZERO.plus(TICK * u32::from(tick))
-}
-
 fn editor<R: Rules>() -> MarkerEditor<R> {
-    let config = AdmissionConfig {
-        masters: 1,
-        max_ttl: Duration::from_secs(2),
-        drift: Drift::from_ppm(0),
-        policy: RestartPolicy::Usual,
-        roll_call: Duration::from_secs(1),
-    };
-    MarkerEditor::new(config, None)
+    time::editor(T)
 }
 
 /// A loss of the lock's key.
@@ -50,10 +33,7 @@ pub(super) enum Fault {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Server {
-    process: u8,
-    started: u8,
-    was_flushed: bool,
-    pub(super) has_replica: bool,
+    pub(super) process: Process,
     pub(super) evicts: bool,
     pub(super) marker: Option<Marker>,
     recorded_script: Option<u8>,
@@ -86,26 +66,6 @@ impl Server {
             });
         }
         self.ledger
-    }
-
-    fn observation(&self, has_info: bool, now: u8) -> Observation {
-        let mut facts = ServerFacts {
-            run_id: RunId::HIDDEN,
-            time: server_time(now),
-            uptime: Duration::ZERO,
-            promoted: false,
-        };
-        if has_info {
-            facts.run_id = self.process.to_string().parse().expect("a run_id");
-            facts.uptime = TICK * u32::from(now - self.started);
-        }
-
-        let mut seen = Observation::new(facts, self.marker);
-        seen.identity.run_id = has_info.then_some(facts.run_id);
-        seen.identity.started = has_info.then(|| server_time(self.started));
-        seen.never_deleted = has_info && !self.was_flushed;
-        seen.replicated = has_info && self.has_replica;
-        seen
     }
 }
 
@@ -202,7 +162,7 @@ impl<R: Rules> State<R> {
         }
         server.marker = seen.marker;
         if seen.identity.needs_record() && seen.live_marker().is_some() && !seen.lineage_changed {
-            server.recorded_script = Some(server.process);
+            server.recorded_script = Some(server.process.id);
         }
 
         if editor.membership(&seen, &client.remembered, now).is_some() {
@@ -218,13 +178,13 @@ impl<R: Rules> State<R> {
     /// Reads the marker, the scripts and the ledger.
     fn observe(&mut self, c: usize) -> Observation {
         let (server, client) = (&mut self.server, &mut self.clients[c]);
-        let mut seen = server.observation(client.has_info, self.now);
+        let mut seen = (server.process).observation(server.marker, client.has_info, self.now);
 
         client.ledger = client.ledger.or_else(|| server.open_ledger(self.now));
         seen.ledger_age = (client.ledger).map(|it| TICK * u32::from(self.now - it.created));
 
         if seen.identity.needs_script(seen.marker) {
-            let is_loaded = |script| script == server.process;
+            let is_loaded = |script| script == server.process.id;
             seen.identity.has_recorded_script = server.recorded_script.map(is_loaded);
             seen.identity.lacks_known_script = client.known_script.map(is_loaded) == Some(false);
             seen = editor::<R>().identify(seen, client.remembered.membership);
@@ -306,14 +266,14 @@ impl<R: Rules> State<R> {
         }
 
         // A flush leaves the process and its connections, and no trace of its time.
-        server.was_flushed = fault == Fault::Flush;
-        server.known_loss = (!server.was_flushed).then_some(self.now);
-        if server.was_flushed {
+        server.process.was_flushed = fault == Fault::Flush;
+        server.known_loss = (!server.process.was_flushed).then_some(self.now);
+        if server.process.was_flushed {
             return;
         }
 
-        server.process += 1;
-        server.started = if fault == Fault::Replacement {
+        server.process.id += 1;
+        server.process.started = if fault == Fault::Replacement {
             0
         } else {
             self.now
