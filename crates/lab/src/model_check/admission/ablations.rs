@@ -14,7 +14,7 @@ use quorumlock::quorum::{Rules, Write};
 macro_rules! without {
     ($($(#[$doc:meta])* $name:ident: $($rule:ident),+;)*) => { $(
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         struct $name;
 
         impl Rules for $name {

@@ -5,9 +5,13 @@
 //! in `admission`. With one master it needs no reduction of the states, so it can have the real markers
 //! and their times. A lock lasts two ticks, and a roll call one.
 //!
+//! Its clients do not subscribe, so its roll calls end after their fixed time. [`presence`] has those
+//! that wait for the holders.
+//!
 //! Each claim must hold under all rules, and fail when its rule is removed.
 #![expect(clippy::print_stdout, reason = "state counts, for `--nocapture`")]
 
+mod presence;
 mod process;
 mod time;
 mod world;
@@ -236,7 +240,7 @@ fn a_new_ledger_needs_a_roll_call() {
 }
 
 #[test]
-fn a_frozen_holder_misses_the_roll_call_of_a_ledger() {
+fn a_frozen_holder_without_presence_misses_the_roll_call_of_a_ledger() {
     let bounds = Bounds {
         evicts: true,
         faults: &[Fault::Eviction],
