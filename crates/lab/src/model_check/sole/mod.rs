@@ -5,15 +5,22 @@
 //! in `admission`. With one master it needs no reduction of the states, so it can have the real markers
 //! and their times. A lock lasts two ticks, and a roll call one.
 //!
+//! Its clients do not subscribe, so its roll calls end after their fixed time. [`presence`] has those
+//! that wait for the holders.
+//!
 //! Each claim must hold under all rules, and fail when its rule is removed.
 #![expect(clippy::print_stdout, reason = "state counts, for `--nocapture`")]
 
+mod presence;
+mod process;
+mod time;
 mod world;
 
 use super::admission::without;
 use super::engine::{self, Successor, World};
 use quorumlock::quorum::{Full, MarkerState, Origin, Rules};
-use world::{Fault, Key, Server, State, T, server_time};
+use time::server_time;
+use world::{Fault, Key, Server, State, T};
 
 without! {
     NoRecordedScript: RECORDED_SCRIPT;
@@ -155,7 +162,7 @@ impl<R: Rules> World for Model<R> {
 /// A shortest counterexample. Without one, the claim must have been threatened.
 fn search<R: Rules>(bounds: Bounds) -> Option<String> {
     let mut server = Server::default();
-    (server.has_replica, server.evicts) = (bounds.has_replica, bounds.evicts);
+    (server.process.has_replica, server.evicts) = (bounds.has_replica, bounds.evicts);
     let mut model = Model::<R> {
         bounds,
         first: State::deployed(server, bounds.has_info),
@@ -233,7 +240,7 @@ fn a_new_ledger_needs_a_roll_call() {
 }
 
 #[test]
-fn a_frozen_holder_misses_the_roll_call_of_a_ledger() {
+fn a_frozen_holder_without_presence_misses_the_roll_call_of_a_ledger() {
     let bounds = Bounds {
         evicts: true,
         faults: &[Fault::Eviction],
