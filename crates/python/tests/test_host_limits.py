@@ -67,7 +67,7 @@ def server(request, certificate, monkeypatch):
         if "by name" in request.param:
             url = url.replace("127.0.0.1", "localhost")
         with contextlib.closing(redis.Redis.from_url(url, **trust)) as admin:
-            yield url, lambda: admin.client_kill_filter(_type="normal")
+            yield url, lambda: admin.client_kill_filter(user="default", skipme=True)
 
 
 def needs_threads(url):

@@ -41,8 +41,9 @@ pub(crate) struct Attendant {
     /// The channels whose latest command may have failed.
     unsure: Vec<Channel>,
     retry_at: Option<Moment>,
-    /// The latest expiry of a lock that either kind of trace stands for. These two outlive sockets.
+    /// The latest expiry of a detached lock. A new socket loads its trace again.
     detached_until: Moment,
+    /// The same for the locks of a socket that cannot subscribe.
     unsubscribed_until: Moment,
     /// The latest trace on this socket, with its period, and when to load it again.
     loaded: Option<(Trace, u64, Moment)>,
@@ -61,6 +62,11 @@ impl Attendant {
     /// The socket's roll, if it may subscribe and count.
     pub(crate) fn roll(&self) -> Option<&Roll> {
         self.roll.as_ref().filter(|roll| roll.may_attend)
+    }
+
+    /// The socket's roll, if it may count the subscribers.
+    pub(crate) fn countable_roll(&self) -> Option<&Roll> {
+        self.roll.as_ref().filter(|roll| roll.may_count)
     }
 
     /// `None` unless the socket is subscribed.

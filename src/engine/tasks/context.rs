@@ -220,7 +220,12 @@ impl TaskContext {
         self.client.borrow().has_undecided_attempt(before)
     }
 
-    /// The roll of `master`, if its socket may subscribe and count.
+    /// The roll of `master`, if its socket may count the subscribers.
+    pub(super) fn countable_roll(&self, master: usize) -> Option<Roll> {
+        self.links()[master].attendant.countable_roll().cloned()
+    }
+
+    /// The roll of `master`, if its socket may subscribe too.
     pub(super) fn roll(&self, master: usize) -> Option<Roll> {
         self.links()[master].attendant.roll().cloned()
     }

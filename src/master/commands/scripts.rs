@@ -117,9 +117,10 @@ scripts! {
     MayList = "may_list",
     /// As `MaySet`, for `SCAN`.
     MayScan = "may_scan",
-    /// As `MaySet`, for the commands of `restart/roll.rs`. ARGV: a channel.
+    /// ARGV: a channel. Returns 1 if the ACL may allow a count of `restart/roll.rs`, 2 if it may allow all
+    /// of its commands, and otherwise 0. It causes no ACL log entry.
     MayAttend = "may_attend",
-    /// Returns the server's time.
+    /// KEYS: any, since some proxies and services need one. Returns the server's time.
     Time = "time",
     /// ARGV: nothing, or the expected value of the first key, new values, and optionally the expected
     /// value of the last key. Returns 1 if they were set, followed by the value of each key. A missing

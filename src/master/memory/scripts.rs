@@ -92,9 +92,8 @@ pub(super) fn run(
         Script::Heartbeat => Err(ErrorReply::new(
             "ERR no redis-py client can reach this master",
         )),
-        Script::MaySet | Script::MayList | Script::MayScan | Script::MayAttend | Script::Relist => {
-            Ok(Value::Int(1))
-        }
+        Script::MaySet | Script::MayList | Script::MayScan | Script::Relist => Ok(Value::Int(1)),
+        Script::MayAttend => Ok(Value::Int(2)),
         Script::Time => Ok(Value::Array(
             [now.as_millis() / 1_000, now.as_millis() % 1_000 * 1_000]
                 .map(|part| Value::BulkString(part.to_string().into()))

@@ -24,6 +24,9 @@ pub(crate) struct Roll {
     name: String,
     /// Whether the socket may subscribe, count subscribers, and go on with other commands.
     pub(crate) may_attend: bool,
+    /// Whether it may count, as far as is known. Even without its own locks on the roll, it then ends no
+    /// roll call that is waiting for others.
+    pub(crate) may_count: bool,
     /// The server's time and this host's at the same moment, once it has reported one.
     clocks: Option<[ServerTime; 2]>,
 }
@@ -46,12 +49,12 @@ impl Roll {
     }
 
     /// Some services refuse other commands on a subscribed socket, so this runs a script there.
-    pub(crate) fn probe(&self) -> Vec<Cmd> {
+    pub(crate) fn probe(&self, marker: &[u8]) -> Vec<Cmd> {
         let channel = format!("{}:probe", self.name);
         let channel = channel.as_bytes();
         vec![
             ask(&[b"SUBSCRIBE", channel]),
-            Script::Time.eval(std::iter::empty::<&[u8]>()),
+            Script::Time.eval([marker].iter()),
             ask(&[b"PUBSUB", b"NUMSUB", channel]),
             ask(&[b"UNSUBSCRIBE", channel]),
             ask(&[b"SCRIPT", b"EXISTS", &[b'0'; 40]]),
@@ -168,6 +171,7 @@ impl Roll {
     ) -> Vec<Cmd> {
         let mut count = ask(&[b"PUBSUB", b"NUMSUB", self.name.as_bytes()]);
         count.arg(self.name_of(answers));
+        count.arg(matches!(answers, Channel::Ledger(_)).then(|| self.name_of(Channel::NO_LEDGER)));
         vec![count, self.find_trace(Trace::Detached, since, config)]
     }
 }
@@ -177,10 +181,11 @@ pub(crate) fn attendance(replies: &[Value]) -> Option<Attendance> {
     let [count, traces] = replies else {
         return None;
     };
-    let [present, answered] = subscribers(count).try_into().ok()?;
+    let counts = subscribers(count);
+    let (present, answers) = counts.split_first()?;
     Some(Attendance {
-        present,
-        answered,
+        present: *present,
+        answered: answers.iter().sum(),
         has_detached_lock: has_trace(traces)?,
     })
 }

@@ -29,6 +29,11 @@ pub enum Channel {
     Ledger(u64),
 }
 
+impl Channel {
+    /// The answer to every ledger's roll call of a handle that cannot keep a ledger.
+    pub const NO_LEDGER: Self = Self::Ledger(0);
+}
+
 /// The subscriptions that one socket must have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Presence {

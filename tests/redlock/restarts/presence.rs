@@ -202,6 +202,22 @@ async fn the_roll_call_of_a_new_ledger_waits_for_a_frozen_holder() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_ledger_gets_an_answer_from_holders_that_cannot_see_its_policy_or_keep_it() {
+    let check = async |also_without: &str| {
+        let policy = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
+        let fleet = Fleet::with(1, |_| Server::builder().args(policy)).unwrap();
+        let url = user_without(&fleet[0], "info", fleet[0].address());
+        command(&fleet[0], &format!("ACL SETUSER app -{also_without}"));
+        let holder = ordinary([url]).await;
+        let _guard = hold_a(&holder, |lock| lock).await;
+
+        command(&fleet[0], "DEL quorumlock:ledger");
+        assert_only_a_is_taken(&ordinary(fleet.urls()).await).await;
+    };
+    tokio::join!(check("info"), check("hset"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_roll_call_ignores_patterns_and_other_databases() {
     let network = Network::start(1);
     let mut listener = Wire::connect(network[0].address(), GENEROUS).unwrap();
@@ -282,6 +298,22 @@ async fn beside_a_holder_that_cannot_subscribe_the_others_still_object() {
         assert_eq!(cause, QuarantineCause::Flush, "{permission}");
     };
     tokio::join!(check("subscribe"), check("pubsub"), check("script"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_who_cannot_subscribe_waits_for_the_holders_that_can() {
+    let network = Network::start(1);
+    let holder = ordinary(network.relay_urls()).await;
+    let _guard = hold_a(&holder, |lock| lock).await;
+
+    network.relays[0].both(Rule::Hold);
+    flush(&network);
+    let url = user_without(&network[0], "subscribe", network[0].address());
+    assert!(
+        refusal_of(&ordinary([url]).await)
+            .await
+            .contains("1 holder")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

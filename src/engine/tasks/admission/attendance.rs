@@ -18,9 +18,6 @@ impl AdmissionDriver {
         master: usize,
         mut snapshot: Snapshot,
     ) -> Result<Snapshot, Fault> {
-        let Some(roll) = self.engine.roll(master) else {
-            return Ok(snapshot);
-        };
         let seen = snapshot.observation();
 
         // Only a loss beside a replica is waived here, and only if this client has no lock to object for.
@@ -28,7 +25,11 @@ impl AdmissionDriver {
         let is_lost = remembered
             .membership
             .is_some_and(|known| Some(known) != seen.marker);
-        if is_lost && seen.replicated && !remembered.has_lost_lock(clock::now()) {
+        if is_lost
+            && seen.replicated
+            && !remembered.has_lost_lock(clock::now())
+            && let Some(roll) = self.engine.roll(master)
+        {
             let config = self.engine.core.settings.markers.config();
             let find = roll.find_trace(Trace::Unsubscribed, seen.server.time, &config);
             let replies = self.ask_roll(master, vec![find]).await?;
@@ -50,7 +51,7 @@ impl AdmissionDriver {
         channel: Channel,
         since: ServerTime,
     ) -> Result<Option<Attendance>, Fault> {
-        let Some(roll) = self.engine.roll(master) else {
+        let Some(roll) = self.engine.countable_roll(master) else {
             return Ok(None);
         };
         let config = self.engine.core.settings.markers.config();

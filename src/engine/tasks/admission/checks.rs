@@ -14,6 +14,7 @@ use super::holds::Finding;
 use super::put_back::Stage;
 use crate::engine::client::{Attendant, Command, Stay};
 use crate::engine::shared::until;
+use crate::master::commands::ledger::Ledger;
 use crate::master::commands::parse;
 use crate::master::restart::check::is_same_marker;
 use crate::master::restart::snapshot::Snapshot;
@@ -129,15 +130,19 @@ impl AdmissionDriver {
         let is_called = stay.is_some() && stage != Stage::Closed;
         let may_answer = is_called && self.await_earlier_attempts(sent_at).await;
         let is_suspect = change == Change::Marker || is_called;
+        let is_objecting = self.state.borrow().remembered[master].has_lost_lock(clock::now());
         let finding = match self.engine.oldest_hold() {
             Some(_) => self.examine(master, is_suspect, stage.roll_call()).await?,
             None => Finding::Intact,
         };
 
         if finding == Finding::Lost {
-            self.object(master).await;
+            // Another reading would cancel the objection that is under way.
+            if change == Change::Marker || !is_objecting {
+                self.object(master).await;
+            }
             return Some(());
-        } else if change == Change::Marker || finding == Finding::Restorable && !is_called {
+        } else if change == Change::Marker || finding == Finding::Restorable {
             self.recheck_admission(master);
         } else if change == Change::Replication {
             self.refresh(master).await;
@@ -163,13 +168,16 @@ impl AdmissionDriver {
         Some(())
     }
 
-    /// Any ledger that can be evicted is answered, since its ID does not show whether anybody waits.
+    /// Every ledger is answered: neither its ID nor a hidden policy shows whether anybody waits.
     async fn check_ledger(&self, master: usize, stay: Option<Stay>) -> Option<()> {
         stay.map(|stay| stay.since).or(self.engine.oldest_hold())?;
-        let id = self.relist(master).await?.parse().ok()?;
 
-        self.engine.links()[master].ledger.evictable_key()?;
-        self.engine.answer(master, stay?, Channel::Ledger(id));
+        let is_unused = matches!(self.engine.links()[master].ledger, Ledger::Unused);
+        let answer = match is_unused {
+            true => Channel::NO_LEDGER,
+            false => Channel::Ledger(self.relist(master).await?.parse().ok()?),
+        };
+        self.engine.answer(master, stay?, answer);
         Some(())
     }
 

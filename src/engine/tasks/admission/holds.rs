@@ -52,6 +52,16 @@ impl AdmissionDriver {
 
         let (lost, may_restore) = join(self.find_lost_lock(master), self.may_restore(master)).await;
         let lost = lost?;
+
+        // A key that was put back in this roll call may be gone again, because another has begun.
+        let was_put_back = |lock: &Arc<LockState>| !lock.may_put_back(roll_call);
+        let is_ambiguous =
+            may_restore && lost.is_some() && self.engine.holds().iter().any(was_put_back);
+        let roll_call = match roll_call {
+            Some(_) if is_ambiguous => self.read_stage().await?.roll_call(),
+            _ => roll_call,
+        };
+
         let is_restorable = |lock: &Arc<LockState>| lock.is_held() && lock.may_put_back(roll_call);
         let finding = match lost {
             None => Finding::Intact,

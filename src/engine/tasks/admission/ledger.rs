@@ -53,7 +53,7 @@ impl AdmissionDriver {
 
         let engine = &self.engine;
         let read_end = engine
-            .roll(master)
+            .countable_roll(master)
             .map(|_| engine.query(master, ledger::read_end(&key)));
         let tend = engine.query(master, ledger::tend(&key));
         let (tended, ended) = join(tend, OptionFuture::from(read_end)).await;

@@ -182,7 +182,7 @@ impl AdmissionDriver {
         found.zip(stage.filter(|stage| *stage != Stage::Closed))
     }
 
-    async fn read_stage(&self) -> Option<Stage> {
+    pub(super) async fn read_stage(&self) -> Option<Stage> {
         let read = ask(&[b"GET", &self.engine.group(MASTER).marker_key()]);
         let reply = self.engine.query(MASTER, read).await.ok()?;
         Some(Stage::of(parse::bytes(&reply).unwrap_or_default()))

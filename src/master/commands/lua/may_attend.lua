@@ -1,3 +1,3 @@
-local may = redis.acl_check_cmd
-return (not may or may('SUBSCRIBE',ARGV[1]) and may('UNSUBSCRIBE',ARGV[1]) and may('PUBSUB','NUMSUB')
-  and may('SCRIPT','LOAD','') and may('SCRIPT','EXISTS','') and may('TIME')) and 1 or 0
+local may = redis.acl_check_cmd or function() return true end
+if not (may('PUBSUB','NUMSUB') and may('SCRIPT','EXISTS','')) then return 0 end
+return may('SUBSCRIBE',ARGV[1]) and may('UNSUBSCRIBE',ARGV[1]) and may('SCRIPT','LOAD','') and may('TIME') and 2 or 1

@@ -114,8 +114,11 @@ impl<R: Rules> Client<R> {
 
         let (next, name) = match check.next {
             Stage::Examine(compared) => {
-                let finding = self.examine(compared.roll_call, server);
-                (self.act(check, compared, finding, server), "examines")
+                let is_objecting = self.remembered.has_lost_lock(moment(server.now));
+                let finding = self.examine(compared.roll_call.and(server.roll_call()), server);
+                let is_repeated = finding == Finding::Lost && is_objecting && !compared.has_changed;
+                let next = (!is_repeated).then(|| self.act(check, compared, finding, server));
+                (next.flatten(), "examines")
             }
             Stage::Judge => (self.judge(server), "judges"),
             Stage::Recreate(marker) => {
@@ -210,7 +213,7 @@ impl<R: Rules> Client<R> {
             self.object(server);
             return None;
         }
-        if compared.has_changed || finding == Finding::Restorable && !compared.is_called {
+        if compared.has_changed || finding == Finding::Restorable {
             self.recheck();
         }
 
