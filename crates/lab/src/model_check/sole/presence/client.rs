@@ -9,7 +9,7 @@ use quorumlock::quorum::{Admission, Presence, Remembered, Rules, ServerTime};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Version {
     Current,
-    /// The current one, on a socket that has failed the probe. It leaves a trace, and cannot count.
+    /// The current one, on a socket that can neither subscribe nor count. It leaves a trace.
     Unsubscribed,
     /// 0.2.0. The shipped rules decide as it does when they are given no evidence of holders.
     Previous,

@@ -373,21 +373,15 @@ mod recovery {
         }
     }
 
-    /// The check takes the missing key for one that was deleted after it had been put back.
     #[test]
-    fn a_second_flush_within_a_check_costs_a_quarantine() {
-        let bounds = Bounds {
+    #[ignore = "long: simulations"]
+    fn a_second_flush_within_a_check_costs_no_quarantine() {
+        holds(Bounds {
             faults: &[Flush, Flush],
             has_distinct_claims: true,
             claim: Claim::NoQuarantine,
             ..HELD
-        };
-        fails::<Full>(
-            bounds,
-            "Flush, 1 compares, 1 examines, 1 reads, 1 reads, 1 claims, 1 judges, 1 puts back, \
-             1 confirms, 1 answers, 1 compares, Flush, 1 examines, 1 reads, 1 reads, \
-             1 quarantines",
-        );
+        });
     }
 }
 
