@@ -8,7 +8,11 @@ use crate::master::{Front, script_name};
 use crate::quorum::Moment;
 use crate::sys::{clock, lock};
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+
+/// What the channels of presence begin with.
+pub(super) const ROLL: &str = "quorumlock:roll:";
 
 pub(super) struct Faults {
     all: Mutex<Vec<Fault>>,
@@ -16,6 +20,8 @@ pub(super) struct Faults {
     triggers: Mutex<Vec<Trigger>>,
     /// Announces each fault, with the step that triggered it.
     added: Mutex<UnboundedSender<(Fault, Option<Step>)>>,
+    /// The client of each session, by its server and its ID.
+    sessions: Mutex<BTreeMap<(usize, u64), usize>>,
     clients: usize,
     masters: usize,
     has_group: bool,
@@ -28,6 +34,7 @@ impl Faults {
             all: Mutex::default(),
             triggers: Mutex::new(plan.triggers.clone()),
             added: Mutex::new(added),
+            sessions: Mutex::default(),
             clients: plan.clients.len(),
             masters: plan.masters,
             has_group: plan.group.is_some(),
@@ -160,24 +167,48 @@ impl Faults {
         self.all().iter().map(drift).sum()
     }
 
-    /// The encoded error with which `server` now answers `command`, if any.
-    pub(super) fn rejection(&self, server: usize, command: &[u8]) -> Option<Vec<u8>> {
-        let writes = matches!(
-            command,
-            b"SET" | b"EVAL" | b"DEL" | b"DELIFEQ" | b"PEXPIRE" | b"HDEL"
-        );
-        let reads = matches!(command, b"GET" | b"HGET" | b"PTTL" | b"SCAN");
-        self.all().iter().find_map(|fault| match fault.0 {
-            Kind::Reject(other, code)
-                if other == server
-                    && code != "OOM"
-                    && fault.is_active()
-                    && (writes || reads && code == "LOADING") =>
+    /// `server` has accepted this connection of `client`.
+    pub(super) fn handle_session(&self, server: usize, session: u64, client: usize) {
+        lock(&self.sessions).insert((server, session), client);
+    }
+
+    /// The encoded error with which `server` now answers a command of `session`, if any.
+    pub(super) fn rejection(
+        &self,
+        server: usize,
+        session: u64,
+        words: &[Vec<u8>],
+    ) -> Option<Vec<u8>> {
+        let rejects = |Fault(kind, ..): &Fault| match *kind {
+            Kind::Reject(other, code) if other == server && is_rejected(words, code) => {
+                Some(format!("-{code} try again later\r\n"))
+            }
+            Kind::NoPresence(client)
+                if words[0] == b"SUBSCRIBE"
+                    && words[1].starts_with(ROLL.as_bytes())
+                    && lock(&self.sessions).get(&(server, session)) == Some(&client) =>
             {
-                Some(format!("-{code} try again later\r\n").into_bytes())
+                Some("-NOPERM no permissions to access a channel\r\n".to_owned())
             }
             _ => None,
-        })
+        };
+        let faults = self.all();
+        let mut active = faults.iter().filter(|fault| fault.is_active());
+        active.find_map(rejects).map(String::into_bytes)
+    }
+}
+
+/// Whether a server in the state with this error `code` rejects the command.
+fn is_rejected(words: &[Vec<u8>], code: &str) -> bool {
+    match &words[0][..] {
+        _ if code == "OOM" => false,
+        b"EVAL" if words[1].starts_with(b"return redis.call('TIME')") => {
+            matches!(code, "BUSY" | "LOADING")
+        }
+        b"SET" | b"EVAL" | b"DEL" | b"DELIFEQ" | b"PEXPIRE" | b"HDEL" | b"HSET" => true,
+        b"GET" | b"HGET" | b"PTTL" | b"SCAN" => code == "LOADING",
+        b"SUBSCRIBE" | b"UNSUBSCRIBE" | b"PUBSUB" | b"SCRIPT" => code == "BUSY",
+        _ => false,
     }
 }
 
@@ -187,12 +218,12 @@ impl Fault {
     }
 }
 
-/// Applies [`Kind::Reject`] to the independent master with this index.
+/// Applies [`Kind::Reject`] and [`Kind::NoPresence`] to the independent master with this index.
 pub(super) struct Rejecting(pub(super) Arc<Faults>, pub(super) usize);
 
 impl Front for Rejecting {
-    fn answer(&self, _: u64, words: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>) -> Option<Vec<u8>> {
-        Some(self.0.rejection(self.1, &words[0]).unwrap_or_else(run))
+    fn answer(&self, session: u64, words: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>) -> Option<Vec<u8>> {
+        Some(self.0.rejection(self.1, session, words).unwrap_or_else(run))
     }
 }
 

@@ -217,6 +217,10 @@ impl Route for Path {
                 end(Direction::Requests),
                 self.server.accept(end(Direction::Replies)),
             );
+            if accepted.is_ok() {
+                let session = self.server.last_session();
+                (self.network.faults).handle_session(self.master, session, self.client);
+            }
             sleep_until(self.arrival(Direction::Replies, opened)).await;
             accepted.map(|()| Box::new(client) as Box<dyn Stream>)
         })

@@ -135,6 +135,8 @@ pub(super) enum Usage {
     Adopt,
     /// The guard is turned into its parts, which are released by their token.
     ByToken,
+    /// The same, but the task first works under those parts while they are valid.
+    Detach,
 }
 
 /// What the operator does, exactly as the manual says.
@@ -188,8 +190,8 @@ pub(super) enum Kind {
     Restart(usize, Data),
     /// The master is stopped, and then continued.
     Hang(usize),
-    /// The master answers writes with this error, and for `LOADING` reads too. `OOM` is for a
-    /// node of a group, and spares what needs no memory.
+    /// The master answers writes with this error, for `LOADING` reads too, and for `BUSY` the commands
+    /// of presence. `OOM` is for a node of a group, and spares what needs no memory.
     Reject(usize, &'static str),
     /// The master loses its keys, but no connection.
     Flush(usize),
@@ -205,6 +207,8 @@ pub(super) enum Kind {
     Death(usize),
     /// These threads of the client do not run.
     Pause(usize, Threads),
+    /// The ACL forbids the client to subscribe for roll calls, so that it neither shows nor counts holders.
+    NoPresence(usize),
     /// The operator runs `release --force` on the first resource.
     ForceRelease,
     /// A client with this wrong maximum TTL is connected.

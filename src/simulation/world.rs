@@ -10,7 +10,7 @@ use super::plan::{
     Victims,
 };
 use super::time::{now, sleep, sleep_until, span, together, unless};
-use super::without_info::{WithoutInfo, is_loaded};
+use super::without_info::WithoutInfo;
 use super::{operator, workload};
 use crate::config::Topology;
 use crate::lock::{Builder, Redlock, Restarts};
@@ -134,7 +134,7 @@ impl<'a> World<'a> {
             let rejecting = Rejecting(Arc::clone(&faults), index);
             match plan.info {
                 true => server.put_behind(Arc::new(rejecting)),
-                false => WithoutInfo::install(&server, rejecting),
+                false => server.put_behind(Arc::new(WithoutInfo(rejecting))),
             }
             server
         }));
@@ -309,7 +309,7 @@ impl<'a> World<'a> {
         let text: Option<Vec<u8>> = redis::from_redis_value(reply.unwrap()).unwrap();
         let marker = Marker::parse(&text?).ok()?;
         let is_own = match server.string(SCRIPT_KEY.as_bytes()) {
-            Some((hash, _)) => is_loaded(server, &hash),
+            Some((hash, _)) => server.has_script(&hash),
             None => marker.run_id == server.run_id(),
         };
         (marker.state == MarkerState::Member && is_own).then_some(marker)

@@ -4,7 +4,7 @@ use super::super::Script;
 use super::super::commands::queue;
 use super::process::server_time;
 use super::store::Store;
-use super::{Memory, Mode, Next, wire};
+use super::{Memory, Mode, Next};
 use crate::master::queue_of;
 use crate::quorum::{RESERVED_PREFIX, RunId, ServerTime};
 use std::sync::Arc;
@@ -58,6 +58,15 @@ impl Memory {
         self.lock().mode == Mode::Up
     }
 
+    /// The ID by which a [`Front`] knows the connection that was accepted last.
+    pub(crate) fn last_session(&self) -> u64 {
+        self.lock().last_session
+    }
+
+    pub(crate) fn has_script(&self, hash: &[u8]) -> bool {
+        self.lock().process.scripts.contains(hash)
+    }
+
     pub(crate) fn put_behind(&self, front: Arc<dyn Front>) {
         self.lock().front = Some(front);
     }
@@ -70,7 +79,7 @@ impl Memory {
 
     pub(super) fn handle_behind_front(&self, session: u64, words: &[Vec<u8>]) -> Next {
         let front = self.lock().front.clone();
-        let run = || wire::encode(&self.lock().execute(self, words));
+        let run = || self.lock().reply(self, session, words);
         let Some(reply) = front.and_then(|front| front.answer(session, words, &run)) else {
             return Next::Wait;
         };

@@ -188,15 +188,13 @@ impl Memory {
         if state.mode == Mode::Hung {
             return Next::Wait;
         }
-        let bytes = match state.subscribe(session, words) {
-            Some(bytes) => bytes,
-            #[cfg(test)]
-            None if state.front.is_some() => {
-                drop(state);
-                return self.handle_behind_front(session, words);
-            }
-            None => wire::encode(&state.execute(self, words)),
-        };
+        #[cfg(test)]
+        if state.front.is_some() {
+            drop(state);
+            return self.handle_behind_front(session, words);
+        }
+
+        let bytes = state.reply(self, session, words);
         state.send(session, bytes);
         Next::Read
     }
@@ -238,6 +236,12 @@ impl State {
         };
         self.sessions.insert(self.last_session, peer);
         Ok(self.last_session)
+    }
+
+    /// Executes a connection's command, and returns the encoded reply.
+    fn reply(&mut self, memory: &Memory, session: u64, words: &[Vec<u8>]) -> Vec<u8> {
+        self.subscribe(session, words)
+            .unwrap_or_else(|| wire::encode(&self.execute(memory, words)))
     }
 
     fn execute(&mut self, memory: &Memory, words: &[Vec<u8>]) -> Answer {

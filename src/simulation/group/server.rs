@@ -28,9 +28,13 @@ impl Front for Server {
         run: &dyn Fn() -> Vec<u8>,
     ) -> Option<Vec<u8>> {
         let (group, index) = (self.group.upgrade()?, self.index);
-        if let Some(error) = group.faults.rejection(index, &words[0]) {
+        if let Some(error) = group.faults.rejection(index, session, words) {
             return Some(error);
         }
+        if let b"SUBSCRIBE" | b"UNSUBSCRIBE" | b"PUBSUB" = &words[0][..] {
+            return Some(run());
+        }
+
         let state = &mut *lock(&group.state);
         let text = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word)));
         let text = Vec::from_iter(text.iter().map(|word| &**word));

@@ -5,6 +5,7 @@
 
 use super::until;
 use crate::master::{Front, Memory, script_name};
+use crate::simulation::faults::Rejecting;
 use crate::simulation::world::World;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -23,18 +24,19 @@ pub(super) enum Action {
 struct Interceptor<R> {
     server: Weak<Memory>,
     rule: R,
+    faults: Rejecting,
 }
 
 impl<R: Fn(&Memory, &str) -> Action + Send + Sync> Front for Interceptor<R> {
-    fn answer(&self, _: u64, words: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>) -> Option<Vec<u8>> {
-        let mut words = words.to_vec();
+    fn answer(&self, session: u64, request: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>) -> Option<Vec<u8>> {
+        let mut words = request.to_vec();
         if words[0] == b"EVAL" {
             words[1] = script_name(&words[1]).into();
         }
 
         let server = self.server.upgrade()?;
         match (self.rule)(&server, &String::from_utf8_lossy(&words.join(&b' '))) {
-            Action::Run => Some(run()),
+            Action::Run => self.faults.answer(session, request, run),
             Action::Reply(reply) => Some(reply.into()),
             Action::Hold => None,
         }
@@ -47,7 +49,8 @@ pub(super) fn intercept(
     rule: impl Fn(&Memory, &str) -> Action + Send + Sync + 'static,
 ) {
     let server = Arc::downgrade(&world.servers[master]);
-    world.servers[master].put_behind(Arc::new(Interceptor { server, rule }));
+    let faults = Rejecting(Arc::clone(&world.faults), master);
+    world.servers[master].put_behind(Arc::new(Interceptor { server, rule, faults }));
 }
 
 /// Answers each request that contains one of these patterns with the reply beside it.
