@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// No lock's key can have this name, since its prefix is reserved.
 pub(crate) const SINCE: &str = "quorumlock:since";
-const ENDED: &str = "quorumlock:answered";
+pub(crate) const ENDED: &str = "quorumlock:answered";
 
 /// The permissions that a ledger takes, beyond those of any lock.
 pub const LEDGER_ACL: &str = "+hget +hset +hdel +hscan +time ~quorumlock:ledger*";

@@ -2,7 +2,7 @@
 
 use super::scripts::{Call, one_based};
 use super::store::{Answer, ErrorReply, Store, number_of};
-use crate::master::commands::ledger::{SINCE, entries};
+use crate::master::commands::ledger::{ENDED, SINCE, entries};
 use crate::quorum::{ServerTime, Token};
 use redis::Value;
 use std::time::Duration;
@@ -93,7 +93,7 @@ pub(super) fn tend(store: &mut Store, call: &Call<'_>, now: ServerTime) -> Answe
     store.set_field(ledger, SINCE.as_bytes(), &id)?;
 
     for key in store.fields(ledger) {
-        if key != SINCE.as_bytes() {
+        if key != SINCE.as_bytes() && key != ENDED.as_bytes() {
             let mut holders = read(store, ledger, &key)?;
             holders.retain(|(_, deadline)| *deadline > now);
             write(store, ledger, &key, &holders)?;

@@ -60,7 +60,7 @@ fn relay(server: &Memory, builder: &Builder, known: &mut Option<Recollection>) -
     let replies = [vec![info.join("\n")], call(server, &["TIME"]), records].concat();
 
     let replies = std::array::from_fn(|index| Some(&*replies[index]));
-    let relayed = builder.judge(replies, *known).unwrap();
+    let relayed = builder.judge(replies, Default::default(), *known).unwrap();
     for [key, value] in &relayed.records {
         call(server, &["SET", key, value]);
     }
