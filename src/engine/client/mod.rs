@@ -258,9 +258,24 @@ impl Client {
         now: Moment,
     ) {
         self.handle_request_for_lock(now, now);
+        self.answer_ahead(now);
         self.start(now, |id, cx| {
             Running::Acquire(acquire::Run::begin(id, acquire, counters, cx, now))
         });
+    }
+
+    /// Answers the known roll calls, if the handle has no lock that they could be about. Otherwise a
+    /// master would wait for the next attempt, which may need its vote.
+    fn answer_ahead(&mut self, now: Moment) {
+        for master in 0..self.cx.quorum_config.masters {
+            if let Some(answer) = self.cx.links.voter(master).answer
+                && let Some(stay) = self.cx.links[master].attendant.stay()
+                && !self.cx.settings.is_external
+                && !self.may_hold(now)
+            {
+                self.cx.links[master].attend_with(|it| it.answer(stay, answer, now));
+            }
+        }
     }
 
     /// Subscribes for a lock that is asked for `at` this moment, which for an external one may have passed.

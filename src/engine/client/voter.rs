@@ -1,7 +1,7 @@
 //! Admission's verdict on one master, as an attempt applies it (R25).
 
 use crate::master::{AdmissionCheck, Fault, FaultKind, QuarantineCause, Reason};
-use crate::quorum::{Awaited, InvalidMarker, Moment, Postponed, Verdict};
+use crate::quorum::{Awaited, Channel, InvalidMarker, Moment, Postponed, Verdict};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub(crate) struct Voter {
     pub(crate) awaits_ledger: bool,
     /// Set while a roll call outlasts its fixed time.
     pub(crate) postponed: Option<Postponed>,
+    /// What answers the roll call of its *fresh* marker.
+    pub(crate) answer: Option<Channel>,
     /// A grant counts only if this check succeeds after it.
     pub(crate) grant_check: Option<Arc<AdmissionCheck>>,
 }
@@ -38,6 +40,7 @@ impl Voter {
         rules_out_roll_call: false,
         awaits_ledger: false,
         postponed: None,
+        answer: None,
         grant_check: None,
     };
 

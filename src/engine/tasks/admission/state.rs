@@ -8,8 +8,8 @@ use crate::master::restart::repair::admission_of;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, QuarantineCause};
 use crate::quorum::{
-    Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Observation, Order, Origin,
-    Process, Remembered, RestartPolicy, Verdict, Write,
+    Admission, Channel, InvalidMarker, Known, Marker, MarkerEditor, Moment, Observation, Order,
+    Origin, Process, Remembered, RestartPolicy, Verdict, Write,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -152,6 +152,7 @@ impl State {
     pub(in crate::engine::tasks) fn voter(&self, master: usize, now: Moment) -> Voter {
         let fault = self.fault(master);
         let cause = self.snapshot(master).and_then(|snapshot| snapshot.cause);
+        let roll_call = (self.snapshot(master)).and_then(|it| it.observation().roll_call());
         Voter {
             verdict: match self.machine.verdict(master, now) {
                 _ if self.forbids_lineage(master) => Verdict::Away,
@@ -167,6 +168,7 @@ impl State {
             rules_out_roll_call: self.machine.rules_out_roll_call(master),
             awaits_ledger: self.machine.awaits_ledger(master, now),
             postponed: self.machine.postponed(master),
+            answer: roll_call.map(|marker| Channel::Marker(marker.since)),
             grant_check: None,
         }
     }
