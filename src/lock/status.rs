@@ -82,6 +82,15 @@ impl Redlock {
     }
 
     async fn read_status(&self, keys: &[Key]) -> Result<Vec<Status>, Error> {
+        let found = self.read_status_once(keys).await?;
+        let mut masters = found.iter().take(1).flat_map(|status| &status.masters);
+        match masters.any(|master| master.trust.is_outdated) {
+            true => self.read_status_once(keys).await,
+            false => Ok(found),
+        }
+    }
+
+    async fn read_status_once(&self, keys: &[Key]) -> Result<Vec<Status>, Error> {
         let core = self.core();
         let quorum_config = self.core().settings.quorum_config;
 

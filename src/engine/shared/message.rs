@@ -137,6 +137,8 @@ pub(crate) struct Trust {
     pub(crate) certainty: Certainty,
     /// Why that is not certain, if it has answered.
     pub(crate) doubt: Option<Fault>,
+    /// A roll call has ended since the answer, which may lack a key that was put back. Ask again.
+    pub(crate) is_outdated: bool,
 }
 
 impl Core {

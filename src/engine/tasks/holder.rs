@@ -41,10 +41,18 @@ pub(super) async fn find_holder(
 /// Finds out who holds the lock, also if masters have lost its keys.
 pub(super) async fn find_leader(admission: &AdmissionDriver, key: &Key) -> Lookup {
     let engine = &admission.engine;
-    let began = clock::now();
-    let known = async |master| trust::known(admission, master, began).await;
-    let deadline = began.plus(engine.core.timeout());
-    let mut replies = read(engine, key, engine.core.all_masters(), deadline, known).await;
+    let ask = async || {
+        let began = clock::now();
+        let known = async |master| trust::known(admission, master, began).await;
+        let deadline = began.plus(engine.core.timeout());
+        let replies = read(engine, key, engine.core.all_masters(), deadline, known).await;
+        (began, replies)
+    };
+
+    let (mut began, mut replies) = ask().await;
+    if replies.iter().any(|reply| reply.trust.is_outdated) {
+        (began, replies) = ask().await;
+    }
 
     // The handle's own admission may say nothing of a master, so let the markers decide.
     if let Lookup::Unknown(_) = lookup(&replies) {

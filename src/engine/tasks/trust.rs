@@ -16,10 +16,12 @@ impl Trust {
     pub(super) const INTACT: Self = Self {
         certainty: Certainty::Certain,
         doubt: None,
+        is_outdated: false,
     };
     pub(super) const UNREAD: Self = Self {
         certainty: Certainty::Unknown,
         doubt: None,
+        is_outdated: false,
     };
 
     pub(super) fn failed(fault: Fault) -> Self {
@@ -36,7 +38,11 @@ impl Trust {
             Certainty::Unknown => "it may have lost locks that are still valid",
         };
         let doubt = Some(Fault::with_detail(FaultKind::NotAdmitted, detail));
-        Self { certainty, doubt }
+        Self {
+            certainty,
+            doubt,
+            ..Self::UNREAD
+        }
     }
 }
 
@@ -72,6 +78,7 @@ pub(super) async fn known(
     if is_read_only && engine.links()[master].ledger.evictable_key().is_some() {
         return None;
     }
+    let earlier = admission.admission(master);
     let vote = || engine.links().check_voter(master, clock::now());
 
     // A failed check has the marker read again, which may begin a roll call. Its outcome then decides.
@@ -103,7 +110,12 @@ pub(super) async fn known(
             // A quarantine or a ledger's roll call may have ended only after the answer.
             Ok(_) => {
                 let counted = admission.check_at(master, since);
-                return Some(counted.map_or_else(Trust::failed, |()| Trust::INTACT));
+                let is_outdated = admission.marker(master).is_some_and(|it| it.by_roll_call)
+                    && admission.admission(master) != earlier;
+                return Some(Trust {
+                    is_outdated,
+                    ..counted.map_or_else(Trust::failed, |()| Trust::INTACT)
+                });
             }
             Err(fault) if fault.kind() != FaultKind::NotAdmitted => {
                 return Some(Trust::failed(fault));
