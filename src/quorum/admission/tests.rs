@@ -4,12 +4,15 @@
 //! numbers of masters, forbidden or invalid markers, stale replies and exact times.
 
 mod answers;
+mod attendance;
 mod editor;
 mod identity;
 mod ledger;
 #[cfg(feature = "client")]
 mod max_ttl;
 mod objection;
+mod presence;
+mod put_back;
 mod roll_call;
 
 use super::super::Drift;
