@@ -222,7 +222,12 @@ impl Fault {
 pub(super) struct Rejecting(pub(super) Arc<Faults>, pub(super) usize);
 
 impl Front for Rejecting {
-    fn answer(&self, session: u64, words: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>) -> Option<Vec<u8>> {
+    fn answer(
+        &self,
+        session: u64,
+        words: &[Vec<u8>],
+        run: &dyn Fn() -> Vec<u8>,
+    ) -> Option<Vec<u8>> {
         Some(self.0.rejection(self.1, session, words).unwrap_or_else(run))
     }
 }

@@ -3,8 +3,10 @@
 use super::group::NODES;
 use super::history::{History, Outage, Request};
 use super::plan::{
-    FOREVER, Fault, Kind, Millis, Plan, Procedure, ROLL_CALL, Replicated, TIMEOUT, Threads,
+    FOREVER, Fault, HOLD_CHECK, Kind, Millis, Plan, Procedure, ROLL_CALL, Replicated, TIMEOUT,
+    Threads,
 };
+use super::presence::RollCall;
 use super::time::now;
 use crate::config::Topology;
 use crate::lock::Restarts;
@@ -146,6 +148,21 @@ impl<'a> Health<'a> {
             return false;
         }
 
+        // `checks/presence.rs` judges whether a roll call had a reason to go on.
+        let is_prolonged = |it: &RollCall| {
+            let end = it.end(self.plan.quarantine());
+            it.server == master
+                && end > it.from + ROLL_CALL + TIMEOUT
+                && overlaps(it.from, end, HOLD_CHECK + TIMEOUT)
+        };
+        if lock(&self.history.presence)
+            .roll_calls
+            .iter()
+            .any(is_prolonged)
+        {
+            return false;
+        }
+
         let mut delay = 0;
         for Fault(kind, ..) in self
             .history
@@ -241,6 +258,23 @@ impl<'a> Health<'a> {
                 }
         };
         !self.history.faults.iter().any(separates) && !self.met_silence(client, master)
+    }
+
+    /// Whether `client` and `master` were both up and in touch throughout, on one socket.
+    pub(super) fn can_answer(self, client: usize, master: usize) -> bool {
+        let interrupts = |Fault(kind, from, until): &Fault| {
+            (*from <= self.until && *until >= self.from)
+                && match *kind {
+                    Kind::Death(other) | Kind::Pause(other, _) => other == client,
+                    Kind::Reset(link) => link.covers(client, master),
+                    Kind::Restart(other, _) => other == master,
+                    Kind::Jump(..) => true,
+                    _ => false,
+                }
+        };
+        self.plan.group.is_none()
+            && self.is_in_touch(client, master)
+            && !self.history.faults.iter().any(interrupts)
     }
 
     /// Whether `client` ran into a silent socket to `master`, which an idle one does long after the

@@ -3,6 +3,7 @@
 use super::checks::{Check, Violation};
 use super::network::{MarkerChange, Queued, Silence};
 use super::plan::{Fault, Job, Millis};
+use super::presence::Log;
 use super::time::now;
 use crate::error::Error;
 use crate::lock::Held;
@@ -19,9 +20,12 @@ pub(super) struct History {
     pub(super) demands: Vec<Demand>,
     pub(super) calls: Vec<Call>,
     pub(super) outages: Vec<Outage>,
-    /// The network writes these two.
+    /// The network writes these three.
     pub(super) markers: Arc<Mutex<Vec<MarkerChange>>>,
     pub(super) silences: Arc<Mutex<Vec<Silence>>>,
+    pub(super) presence: Arc<Mutex<Log>>,
+    /// When the history has ended.
+    pub(super) ended: Millis,
     /// Filled in when the history ends.
     pub(super) queued: Vec<Queued>,
     /// When clients sent requests that read or change a marker. Also filled in at the end.
@@ -46,6 +50,8 @@ pub(super) struct History {
     pub(super) open: BTreeMap<usize, Open>,
     /// The tokens that their tasks have handed over and nobody has adopted, with how long they stay.
     pub(super) handed_over: BTreeMap<String, Hold>,
+    /// Each lock whose guard was turned into its parts.
+    pub(super) detached: Vec<Detached>,
     /// Each token that was handed over, with the masters that its SET may not have reached by then.
     pub(super) unsettled: BTreeMap<String, Vec<usize>>,
     /// The fencing tokens of each resource that were not flagged, each with the time of its grant.
@@ -99,6 +105,13 @@ pub(super) struct Hold {
     pub(super) request: Request,
     pub(super) from: Millis,
     pub(super) until: Millis,
+}
+
+/// A lock without a guard. Its hold is the time in which a task works under its parts.
+#[derive(Debug)]
+pub(super) struct Detached {
+    pub(super) hold: Hold,
+    pub(super) slot: Option<usize>,
 }
 
 /// A hold that has not ended.

@@ -15,6 +15,7 @@ mod history;
 mod network;
 mod operator;
 mod plan;
+mod presence;
 mod search;
 mod shrink;
 mod time;

@@ -5,6 +5,7 @@
 use super::faults::Faults;
 use super::group::Group;
 use super::plan::{Direction, FOREVER, Fault, Kind, Link, Millis};
+use super::presence::Log;
 use super::time::{now, sleep_until, span};
 use crate::config::group::Node;
 use crate::master::{Memory, Route, Stream};
@@ -33,6 +34,8 @@ pub(super) struct Network {
     pub(super) queue_ids: Mutex<BTreeMap<usize, String>>,
     pub(super) queued: Mutex<Vec<Queued>>,
     pub(super) markers: Arc<Mutex<Vec<MarkerChange>>>,
+    pub(super) presence: Arc<Mutex<Log>>,
+    can_evict_ledgers: bool,
 }
 
 /// When a server first replied with this marker in its store.
@@ -77,7 +80,7 @@ pub(super) struct Path {
 }
 
 impl Network {
-    pub(super) fn new(faults: Arc<Faults>) -> Arc<Self> {
+    pub(super) fn new(faults: Arc<Faults>, can_evict_ledgers: bool) -> Arc<Self> {
         Arc::new(Self {
             faults,
             connections: Mutex::default(),
@@ -86,6 +89,8 @@ impl Network {
             queue_ids: Mutex::default(),
             queued: Mutex::default(),
             markers: Arc::default(),
+            presence: Arc::default(),
+            can_evict_ledgers,
         })
     }
 
@@ -142,6 +147,10 @@ impl Path {
         let latest = changes.iter().rfind(|change| change.server == server);
         if latest.and_then(|change| change.marker) != marker {
             changes.push(MarkerChange { at, server, marker });
+            lock(&self.network.presence).handle_marker(server, self.client, marker);
+        }
+        if self.network.can_evict_ledgers {
+            lock(&self.network.presence).note_ledger(server, &self.server, self.client);
         }
     }
 
@@ -206,7 +215,9 @@ impl Route for Path {
                 pipes: Default::default(),
             }));
             lock(&self.network.connections).push(Arc::downgrade(&connection));
+            let index = lock(&self.network.presence).handle_open(self.client, self.master);
             let end = |sends| Socket {
+                index,
                 path: Arc::clone(&self),
                 connection: Arc::clone(&connection),
                 sends,
@@ -261,6 +272,8 @@ struct Pipe {
 
 /// One end of a connection.
 struct Socket {
+    /// Its connection's place in the [`Log`].
+    index: usize,
     path: Arc<Path>,
     connection: Arc<Mutex<Connection>>,
     sends: Direction,
@@ -271,6 +284,9 @@ impl Socket {
     fn send(&self, bytes: Arc<[u8]>) {
         let connection = &mut *lock(&self.connection);
         let arrival = self.path.arrival(self.sends, connection.opened);
+        if self.sends == Direction::Requests {
+            lock(&self.path.network.presence).handle_request(self.index, &bytes, arrival);
+        }
         let outgoing = &mut connection.pipes[usize::from(self.sends == Direction::Replies)];
         outgoing.segments.push_back((arrival, bytes));
         outgoing.reader.take().into_iter().for_each(Waker::wake);
@@ -355,6 +371,9 @@ impl Drop for Socket {
     fn drop(&mut self) {
         self.send(Arc::default());
         let (path, opened) = (&self.path, lock(&self.connection).opened);
+        if self.sends == Direction::Replies {
+            lock(&path.network.presence).sockets[self.index].closed = now();
+        }
         for silence in lock(&path.network.silences).iter_mut() {
             if self.sends == Direction::Requests
                 && silence.link.covers(path.client, path.master)

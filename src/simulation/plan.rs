@@ -16,7 +16,9 @@ pub(super) const INSPECTOR: usize = 999;
 pub(super) const TTL: Millis = 2_000;
 /// A [`Plan::ttl`] under which a lock outlasts a roll call, as does the time between two extensions.
 pub(super) const LONG_TTL: Millis = 9_000;
-/// How long masters without markers wait for an objection.
+/// How often a holder looks for a loss.
+pub(super) const HOLD_CHECK: Millis = 1_000;
+/// How long masters without markers wait for their holders at least.
 pub(super) const ROLL_CALL: Millis = 2_000;
 pub(super) const CONNECT_TIMEOUT: Millis = 1_000;
 /// How long roll calls prolong a request at most.

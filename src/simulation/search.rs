@@ -1,7 +1,9 @@
 //! The random search, and the tests of the simulation itself.
 #![expect(clippy::print_stdout, reason = "reports what was searched")]
 
-use super::checks::{Check, EVICTED_LOCK, RELISTED, Violation, required_situations};
+use super::checks::{
+    Check, EVICTED_LOCK, LEDGER_PROLONGED, RELISTED, Violation, required_situations,
+};
 use super::network::Segment;
 use super::plan::{Direction, Plan};
 use super::shrink::shrink;
@@ -84,7 +86,7 @@ fn random_histories_pass_every_check() {
 #[test]
 fn histories_on_evicting_masters_pass_every_check() {
     let Range { start, end } = seeds();
-    let required = [EVICTED_LOCK, RELISTED].map(str::to_owned);
+    let required = [EVICTED_LOCK, RELISTED, LEDGER_PROLONGED].map(str::to_owned);
     let seeds = start..start + (end - start).div_ceil(3);
     search(draw::evicting_plan, seeds, required.into(), HISTORIES / 3);
 }

@@ -96,9 +96,10 @@ pub(super) fn run_beside(
     let world = World::new(plan, faults, &runtime);
     world.history.borrow_mut().silences = Arc::clone(&world.network.silences);
     world.history.borrow_mut().markers = Arc::clone(&world.network.markers);
+    world.history.borrow_mut().presence = Arc::clone(&world.network.presence);
     let all = unless(others(&world), world.run(added));
     // On a local runtime, an engine's tasks would bypass its own set, and neither pause nor end with it.
-    runtime.block_on(async { LocalSet::new().run_until(all).await });
+    let ended = runtime.block_on(async { LocalSet::new().run_until(all.map(|_| now())).await });
     drop(runtime);
     let mut history = world.history.take();
     history.queued = std::mem::take(&mut lock(&world.network.queued));
@@ -107,6 +108,7 @@ pub(super) fn run_beside(
         segment.direction == Direction::Requests && steps(&segment.bytes).contains(&Step::Admit)
     };
     history.admissions = traffic.iter().filter(admits).map(|it| it.sent).collect();
+    history.ended = ended;
     let mut violations = std::mem::take(&mut history.violations);
     violations.extend(checks::after(plan, &history));
     checks::count_situations(plan, &traffic, &mut history);
@@ -151,7 +153,7 @@ impl<'a> World<'a> {
         }
         Self {
             plan,
-            network: Network::new(Arc::clone(&faults)),
+            network: Network::new(Arc::clone(&faults), plan.eviction == Some("allkeys-lru")),
             group: plan.group.map(|group| Group::new(group, &faults, &servers)),
             servers,
             faults,

@@ -1,7 +1,7 @@
 //! Checks each hold against the other holds, and against the keys that the masters really have.
 
 use super::super::health::Health;
-use super::super::history::{History, Hold, Open, Outage, Request};
+use super::super::history::{Detached, History, Hold, Open, Outage, Request};
 use super::super::plan::{
     FOREVER, Job, Kind, MAX_HOLD, MIN_VALIDITY, Millis, Plan, Procedure, ROLL_CALL, TIMEOUT, TTL,
     Usage,
@@ -10,8 +10,9 @@ use super::super::time::{now, sleep, span};
 use super::super::world::World;
 use super::Check;
 use super::fences::check_fences;
-use super::ledgers::{has_lost_ledger, lists};
-use super::roll_calls::{UNHEARD, could_not_object};
+use super::ledgers::{awaits_ledger, has_lost_ledger, lists};
+use super::presence::{PUT_BACK, UNHEARD, was_detached_lock_passed_over, was_passed_over};
+use super::roll_calls::harmless_until;
 use super::turns::had_only_minority_faults;
 use crate::lock::Held;
 use crate::quorum::{Readers, quorum_of};
@@ -48,6 +49,7 @@ pub(in crate::simulation) fn begin_hold(
     };
     let backers = request.list.iter().copied().filter(backs).collect();
     check_limit(world.plan, history, request, held, &backers);
+    check_detached(world.plan, history, request, held);
     check_backing(world, history, request, held);
     if let Some(asked) = asked {
         check_fences(world, history, request, held, asked);
@@ -81,6 +83,22 @@ pub(in crate::simulation) fn begin_hold(
     history.holds.len() - 1
 }
 
+/// Records that a guard is turned into its parts, under which its task works `until` then.
+pub(in crate::simulation) fn begin_detached(
+    world: &World<'_>,
+    request: &Request,
+    held: &Held,
+    until: Millis,
+) {
+    let hold = Hold {
+        request: request.clone(),
+        from: now(),
+        until,
+    };
+    let slot = held.slot();
+    (world.history.borrow_mut().detached).push(Detached { hold, slot });
+}
+
 /// Ends a hold, and fails `Lease` if nothing explains its loss.
 pub(in crate::simulation) fn end_hold(world: &World<'_>, index: usize) {
     let history = &mut *world.history.borrow_mut();
@@ -106,7 +124,9 @@ pub(in crate::simulation) fn end_hold(world: &World<'_>, index: usize) {
         health.is_link_healthy(request.client, **master)
             && has_keys(world, **master, &held, Duration::ZERO)
     };
-    if health.are_all_healthy(request)
+    let was_only_flushed = world.plan.masters == 1 && now() < harmless_until(world.plan, history);
+    if was_only_flushed
+        || health.are_all_healthy(request)
         || request.list.iter().filter(could_extend).count() >= quorum_of(request.list.len())
     {
         history.fail(Check::Lease, format!("{request:?}: {loss:?}"));
@@ -161,6 +181,9 @@ pub(super) fn inspect(world: &World<'_>) {
         let request = history.holds[index].request.clone();
         check_backing(world, history, &request, &held);
         check_recreation(world, history, index);
+        if has_put_back(world, history, from, &held) {
+            history.count(PUT_BACK);
+        }
         if is_bounded(world, &request) && now() > from + MAX_HOLD + world.plan.ttl {
             history.fail(
                 Check::Deadline,
@@ -168,6 +191,17 @@ pub(super) fn inspect(world: &World<'_>) {
             );
         }
     }
+}
+
+/// Whether a sole server has the keys of a hold, although it was flushed `since` that began.
+fn has_put_back(world: &World<'_>, history: &History, since: Millis, held: &Held) -> bool {
+    let is_flush = |outage: &Outage| {
+        outage.loses_keys && outage.is_quarantined && !outage.is_down && outage.from > since
+    };
+    world.plan.masters == 1
+        && world.plan.group.is_none()
+        && history.outages.iter().any(is_flush)
+        && has_keys(world, 0, held, Duration::ZERO)
 }
 
 /// The end of the validity, rounded down; `None` if it is over.
@@ -228,7 +262,7 @@ fn check_limit(
     }
 
     let mut heard = rivals.clone();
-    heard.retain(|(index, _)| !could_not_object(plan, history, &history.holds[**index]));
+    heard.retain(|(index, _)| !was_passed_over(plan, history, &history.holds[**index]));
     if leave_room(&heard, request, held) {
         return history.count(UNHEARD);
     }
@@ -266,6 +300,24 @@ fn check_limit(
         Check::Holders,
         format!("{request:?} was granted beside {rivals:?}"),
     );
+}
+
+/// Checks a grant against the detached locks that are in use.
+fn check_detached(plan: &Plan, history: &mut History, request: &Request, held: &Held) {
+    let mut rivals = history.detached.iter().filter(|Detached { hold, slot }| {
+        hold.until > now() && request.competes_with(&hold.request) && *slot == held.slot()
+    });
+    if rivals.clone().next().is_none() || may_overlap(history, now()) {
+        return;
+    }
+
+    match rivals.find(|it| !was_detached_lock_passed_over(plan, history, &it.hold)) {
+        Some(rival) => {
+            let detail = format!("{request:?} was granted beside {rival:?}");
+            history.fail(Check::Holders, detail);
+        }
+        None => history.count(UNHEARD),
+    }
 }
 
 fn leave_room(rivals: &[(&usize, &Open)], request: &Request, held: &Held) -> bool {
@@ -312,6 +364,7 @@ fn check_backing(world: &World<'_>, history: &mut History, request: &Request, he
             held,
             span.saturating_sub(Duration::from_millis(1)),
         ) || has_lost_ledger(history, server, now().saturating_sub(ROLL_CALL))
+            || awaits_ledger(world.plan, history, server)
     };
     let backs = |server: &usize| {
         has_keys_on(world, *server, held, held.remaining())

@@ -1,9 +1,11 @@
 //! Reads the ledgers of masters that evict, for the other checks.
 
 use super::super::history::{History, Open};
-use super::super::plan::{Kind, Millis, Victims};
+use super::super::plan::{Kind, Millis, Plan, Victims};
+use super::super::presence::{RollCall, Subject};
 use super::super::time::now;
 use super::super::world::World;
+use super::roll_calls::roll_calls;
 use crate::lock::Held;
 use crate::master::LEDGER_KEY;
 use crate::master::commands::ledger::{SINCE, entries};
@@ -64,6 +66,13 @@ pub(super) fn has_lost_ledger(history: &History, master: usize, since: Millis) -
         matches!(fault.0, Kind::Fill(other, Victims::Ledger | Victims::All) if other == master)
             && (since..=now()).contains(&fault.1)
     })
+}
+
+/// Whether the roll call of a new ledger keeps `master` from voting.
+pub(super) fn awaits_ledger(plan: &Plan, history: &History, master: usize) -> bool {
+    let is_of_ledger = |it: &RollCall| it.server == master && it.subject != Subject::Marker;
+    let latest = roll_calls(history).filter(is_of_ledger).last();
+    latest.is_some_and(|it| now() <= it.end(plan.quarantine()))
 }
 
 /// Whether a master has evicted the keys of locks since that time.

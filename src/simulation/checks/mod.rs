@@ -8,9 +8,9 @@
 //! Their fencing tokens must still differ and follow the order of the calls, and an at-most-once job
 //! still runs once. Tokens that have jumped need not grow once clocks differ by the maximum TTL.
 //!
-//! Emptied masters give a second holder only beside one that was frozen or cut off during their roll
-//! call, and only if no client that reached a quorum objected. Tokens still grow unless jumps are
-//! turned off, and an at-most-once job still runs once.
+//! Emptied masters give a second holder only beside one for which their roll call could not wait, as
+//! `presence.rs` defines. Tokens still grow unless jumps are turned off, and an at-most-once job still
+//! runs once.
 //!
 //! A quorum is *healthy* if its masters answer in time and are out of quarantine. Two cases need more:
 //! - For a fenced lock, they must have intact counters, unless all masters are up.
@@ -22,6 +22,7 @@ mod fences;
 mod holds;
 mod ledgers;
 mod liveness;
+mod presence;
 mod reports;
 mod roll_calls;
 mod situations;
@@ -30,11 +31,12 @@ mod turns;
 
 pub(super) use cleanup::judge_close;
 pub(super) use holds::{
-    begin_hold, end_hold, may_overlap, may_show_an_old_leader, note_backers, valid_until,
-    watch_validity,
+    begin_detached, begin_hold, end_hold, may_overlap, may_show_an_old_leader, note_backers,
+    valid_until, watch_validity,
 };
 pub(super) use ledgers::{EVICTED_LOCK, RELISTED, ledger_key, note_ledgers};
 pub(super) use liveness::{is_operator_blocked, judge_waiters_after_close};
+pub(super) use presence::{LEDGER_PROLONGED, PUT_BACK};
 pub(super) use reports::{Releasing, judge_extension, judge_record, judge_status};
 pub(super) use situations::{count_situations, required_situations};
 pub(super) use status::{run_status_commands, watch_status};
@@ -63,7 +65,8 @@ pub(super) enum Check {
     Report,
     /// No key is left behind on a master that its client can reach.
     Cleanup,
-    /// A client with a healthy quorum gets a free lock.
+    /// A client with a healthy quorum gets a free lock. A roll call ends soon after its holders can
+    /// answer, and after a quarantine at the latest.
     Progress,
     /// On a steady network, that takes a few round trips on average, and nobody is passed over.
     /// Busy clients keep that pace beside one sick master.
@@ -77,8 +80,8 @@ pub(super) enum Check {
     /// No call outlasts its wait by more than the time of roll calls, and no hold its maximum time.
     Deadline,
     /// A correctly configured client is not refused, a changed maximum TTL stays, and no primary is
-    /// quarantined while its recorded links work. A flush that hits no long hold starts no
-    /// quarantine, and fails no request.
+    /// quarantined while its recorded links work. A flush of a sole server, or one that hits no long
+    /// hold, starts no quarantine and fails no request.
     Lockout,
     /// A procedure completes once the faults have ended.
     Procedure,
@@ -108,6 +111,7 @@ pub(super) async fn watch_masters(world: &World<'_>) {
 pub(super) fn after(plan: &Plan, history: &History) -> Vec<Violation> {
     let mut violations = liveness::after(plan, history);
     violations.extend(roll_calls::after(plan, history));
+    violations.extend(presence::needless_wait(plan, history));
     violations.extend(
         history
             .calls

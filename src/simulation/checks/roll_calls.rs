@@ -1,23 +1,23 @@
 //! Finds the roll calls in the masters' markers, and checks what they cost.
 //!
-//! A loss is *harmless* if all masters lose their markers at once, no process ends, and no long hold
-//! loses its keys. It must cost one roll call and nothing else.
+//! A loss is *harmless* if all masters lose their markers at once, no process ends, no lock was
+//! detached, and no long hold loses its keys on several masters. It must cost one roll call and nothing else.
 
 use super::super::health::Health;
-use super::super::history::{Call, History, Hold};
+use super::super::history::{Call, History};
 use super::super::network::MarkerChange;
 use super::super::plan::{
-    CONNECT_TIMEOUT, FOREVER, Fault, Kind, Millis, Plan, ROLL_CALL, ROLL_CALL_LIMIT, SHORT_HOLD,
-    TIMEOUT,
+    CONNECT_TIMEOUT, FOREVER, Fault, HOLD_CHECK, Kind, Millis, Plan, ROLL_CALL, ROLL_CALL_LIMIT,
+    SHORT_HOLD, TIMEOUT,
 };
+use super::super::presence::{RollCall, Subject, is_roll_call};
 use super::reports::lacks_witnesses;
 use super::{Check, Violation};
 use crate::lock::Restarts;
-use crate::quorum::{Marker, MarkerState, ServerTime, quorum_of};
+use crate::quorum::{Marker, MarkerState, ServerTime};
 use crate::sys::lock;
 use std::collections::BTreeSet;
 
-pub(super) const UNHEARD: &str = "a second holder beside one that could not object";
 pub(super) const HARMLESS: &str = "a grant after a harmless flush";
 pub(super) const OBJECTION: &str = "an objection during a roll call";
 pub(super) const LATE_OBJECTION: &str = "an objection after a roll call";
@@ -25,20 +25,7 @@ pub(super) const LATE_OBJECTION: &str = "an objection after a roll call";
 /// The longest round trip without a delay.
 const READING: Millis = 4;
 
-/// The time in which one master had a *fresh* marker, without being declared new.
-#[derive(Clone, Copy)]
-pub(super) struct RollCall {
-    pub(super) from: Millis,
-    until: Millis,
-    /// It ended with the master's admission.
-    is_unopposed: bool,
-}
-
-fn is_roll_call(marker: Marker) -> bool {
-    marker.state == MarkerState::Fresh && marker.since != ServerTime::ZERO
-}
-
-fn is_quarantine(marker: Marker) -> bool {
+pub(super) fn is_quarantine(marker: Marker) -> bool {
     marker.state == MarkerState::Member
         && !marker.by_roll_call
         && marker.since > ServerTime::LONG_AGO
@@ -55,30 +42,27 @@ fn successions(history: &History) -> Vec<(MarkerChange, Option<MarkerChange>)> {
 }
 
 /// In the order of their beginnings.
-fn roll_calls(history: &History) -> impl Iterator<Item = RollCall> {
-    let all = successions(history).into_iter();
-    all.filter(|(change, _)| change.marker.is_some_and(is_roll_call))
-        .map(|(change, next)| RollCall {
-            from: change.at,
-            until: next.map_or(FOREVER, |next| next.at),
-            is_unopposed: next
-                .and_then(|next| next.marker)
-                .is_some_and(|it| it.by_roll_call),
-        })
+pub(super) fn roll_calls(history: &History) -> impl Iterator<Item = RollCall> + use<> {
+    lock(&history.presence).roll_calls.clone().into_iter()
 }
 
 pub(super) fn latest_unopposed(history: &History) -> Option<RollCall> {
-    roll_calls(history).filter(|it| it.is_unopposed).last()
+    let is_unopposed = |it: &RollCall| it.subject == Subject::Marker && it.committer.is_some();
+    roll_calls(history).filter(is_unopposed).last()
 }
 
 /// For how much of `from..until` a client may have waited for roll calls. It reads a marker again
 /// only when the roll call is due to end.
 pub(super) fn time_in_roll_calls(history: &History, from: Millis, until: Millis) -> Millis {
-    let of_markers = roll_calls(history).map(|it| (it.from, it.until));
-    let of_ledgers = history.ledgers.values().map(|from| (*from, *from));
+    // No request waits for one that is overdue, which a count finds out.
+    let overdue = |from| from + 2 * ROLL_CALL + HOLD_CHECK;
+    let all = roll_calls(history).map(|it| match it.subject {
+        Subject::Marker => (it.from, it.until),
+        Subject::Ledger(_) => (it.from, it.until.min(overdue(it.from))),
+    });
 
     let (mut total, mut counted_until) = (0, from);
-    for (began, ended) in BTreeSet::from_iter(of_markers.chain(of_ledgers)) {
+    for (began, ended) in BTreeSet::from_iter(all) {
         let end = ended.max(began + ROLL_CALL);
         let end = end.saturating_add(TIMEOUT).min(until);
         total += end.saturating_sub(began.max(counted_until));
@@ -119,36 +103,8 @@ pub(super) fn flush_allowance(plan: &Plan, history: &History, call: &Call) -> Mi
     if may_expect_one { CONNECT_TIMEOUT } else { 0 }
 }
 
-/// Whether masters were admitted during `hold` by a roll call in which its client was frozen or cut
-/// off from a quorum, and in which no client with a quorum objected.
-pub(super) fn could_not_object(plan: &Plan, history: &History, hold: &Hold) -> bool {
-    let (client, list) = (hold.request.client, &hold.request.list);
-    let was_missed = |roll_call: RollCall| {
-        let health = Health::during(plan, history, roll_call.from, roll_call.until);
-        let reached = list
-            .iter()
-            .filter(|master| health.is_in_touch(client, **master));
-
-        // An objection at the very end can cross the admission.
-        let in_time = roll_call.from..roll_call.until - TIMEOUT;
-        let changes = lock(&history.markers);
-        let is_unopposed = |master: &&usize| {
-            !changes.iter().any(|change| {
-                change.server == **master
-                    && in_time.contains(&change.at)
-                    && change.marker.is_some_and(is_quarantine)
-            })
-        };
-        let quorum = quorum_of(list.len());
-        reached.count() < quorum && list.iter().filter(is_unopposed).count() >= quorum
-    };
-    roll_calls(history)
-        .filter(|roll_call| roll_call.is_unopposed && roll_call.until > hold.from)
-        .any(was_missed)
-}
-
 /// When the first fault begins that is not a harmless loss.
-fn harmless_until(plan: &Plan, history: &History) -> Millis {
+pub(super) fn harmless_until(plan: &Plan, history: &History) -> Millis {
     // The history lacks what a test does by itself, in the name of a client without tasks.
     let is_scripted = plan.clients.iter().all(|client| client.tasks == 0);
     if is_scripted
@@ -183,14 +139,23 @@ fn harmless_until(plan: &Plan, history: &History) -> Millis {
     };
     let is_harmless = |Fault(kind, from, _): &&Fault| match kind {
         Kind::Flush(_) | Kind::Evict(_) if splits_a_reading(*from) => false,
-        Kind::Flush(_) => strikes_all(Kind::Flush, *from) && !hits_long_hold(*from),
+        Kind::Flush(_) => {
+            strikes_all(Kind::Flush, *from) && (plan.masters == 1 || !hits_long_hold(*from))
+        }
         Kind::Evict(_) => strikes_all(Kind::Evict, *from),
         // That client only starts late.
         Kind::Death(_) => *from == 1,
         _ => false,
     };
     let others = history.faults.iter().filter(|fault| !is_harmless(fault));
-    others.map(|fault| fault.1).min().unwrap_or(FOREVER)
+
+    // The trace of a detached lock outlasts the history, and prolongs every later roll call.
+    let detached_at = history.detached.first().map_or(FOREVER, |it| it.hold.from);
+    let prolonged = roll_calls(history).filter(|it| it.until >= detached_at);
+    let prolonged = prolonged.map(|it| it.from.max(detached_at));
+
+    let ends = others.map(|fault| fault.1).chain(prolonged);
+    ends.min().unwrap_or(FOREVER)
 }
 
 /// Whether harmless losses fail to explain that a wanted lock was free from `from` until `until`.
@@ -243,7 +208,7 @@ pub(super) fn after(plan: &Plan, history: &History) -> Option<Violation> {
 
 /// The dangerous situations that the markers show.
 pub(super) fn situations(plan: &Plan, history: &History) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut found = super::presence::situations(history);
     for (change, next) in successions(history) {
         if let Some(marker) = change.marker
             && next.and_then(|next| next.marker).is_some_and(is_quarantine)

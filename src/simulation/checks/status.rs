@@ -7,7 +7,7 @@ use super::super::history::{History, Request};
 use super::super::plan::{FOREVER, INSPECTOR, Job, Millis, TIMEOUT, Usage};
 use super::super::time::{now, sleep, span, unless};
 use super::super::world::World;
-use super::roll_calls::could_not_object;
+use super::presence::was_passed_over;
 use super::{Check, may_overlap};
 use crate::engine::Lookup;
 use crate::lock::{Held, Redlock, Status, Verdict};
@@ -97,7 +97,7 @@ async fn inspect(world: &World<'_>, redlock: &Redlock, request: &Request) {
         let job = hold.request.job;
         if !held.is_held()
             || may_overlap(history, began)
-            || could_not_object(world.plan, history, hold)
+            || was_passed_over(world.plan, history, hold)
         {
             continue;
         }

@@ -1,10 +1,10 @@
 //! Plans in which all masters lose their markers at once, under clients with the default settings.
 //!
-//! Locks outlast a roll call here, so only an objection keeps a second holder out.
+//! Locks outlast a roll call here, so only its wait for the holders, or an objection, keeps a second holder out.
 
 use super::super::plan::{
     Client, Data, Direction, FOREVER, Fault, Job, Kind, LONG_TTL, Link, Millis, Plan, ROLL_CALL,
-    SHORT_HOLD, Step, Threads, Trigger,
+    SHORT_HOLD, Step, Threads, Trigger, Usage,
 };
 use super::{Dice, JOBS};
 
@@ -12,6 +12,15 @@ use super::{Dice, JOBS};
 type Loss = fn(usize) -> Kind;
 
 const RESTART: Loss = |master| Kind::Restart(master, Data::Empty);
+
+/// After a lock was detached, every roll call lasts a quarantine.
+fn avoid_traces(plan: &mut Plan) {
+    for client in &mut plan.clients {
+        if matches!(client.usage, Usage::Adopt | Usage::ByToken | Usage::Manual) {
+            client.usage = Usage::Release;
+        }
+    }
+}
 
 impl Dice {
     pub(super) fn fill_emptied(&mut self, plan: &mut Plan) {
@@ -24,7 +33,8 @@ impl Dice {
             true => self.pick(&[Kind::Flush, Kind::Flush, Kind::Evict as Loss]),
             false => self.pick(&[Kind::Flush, Kind::Flush, RESTART]),
         };
-        let is_short = is_harmless && loss(0) == Kind::Flush(0) || self.chance(15);
+        let is_short =
+            is_harmless && loss(0) == Kind::Flush(0) && plan.masters > 1 || self.chance(15);
         self.add_rivals(plan, is_short, first);
 
         let mut at = first;
@@ -35,11 +45,17 @@ impl Dice {
         }
 
         match self.below(5) {
-            _ if is_harmless => {}
+            _ if is_harmless => avoid_traces(plan),
             0..3 => self.add_absence(plan, first),
             3 => self.add_swarm(plan, 3),
             _ => {}
         }
+        if !is_harmless && self.chance(25) {
+            let client = self.index(2);
+            plan.faults
+                .push(Fault(Kind::NoPresence(client), 0, FOREVER));
+        }
+
         let keeps_time = |fault: &Fault| !matches!(fault.0, Kind::Jump(..));
         plan.faults.retain(keeps_time);
         for trigger in &mut plan.triggers {
@@ -97,20 +113,34 @@ impl Dice {
         });
     }
 
-    /// The holder is frozen at the `first` loss, or cut off from some masters or all.
-    fn add_absence(&mut self, plan: &mut Plan, first: Millis) {
-        let cut = |master| Kind::Cut(Link(Some(0), master), Direction::Both);
-        let master = self.index(plan.masters);
+    /// At the `first` loss, the holder is frozen, far away, behind a stall, cut off or detached. Its
+    /// sockets may be reset meanwhile.
+    pub(super) fn add_absence(&mut self, plan: &mut Plan, first: Millis) {
+        let all = Link(Some(0), None);
+        let one = Link(Some(0), Some(self.index(plan.masters)));
+        let delay = self.pick(&[150, 300, 1_000]);
         let kind = self.pick(&[
             Kind::Pause(0, Threads::All),
             Kind::Pause(0, Threads::Engine),
             Kind::Pause(0, Threads::Application),
-            cut(None),
-            cut(None),
-            cut(Some(master)),
+            Kind::Cut(all, Direction::Both),
+            Kind::Cut(all, Direction::Both),
+            Kind::Cut(one, Direction::Both),
+            Kind::Delay(all, delay),
+            Kind::Hang(0),
         ]);
-        let until =
-            first + self.pick(&[SHORT_HOLD / 2, 2 * ROLL_CALL, 2 * ROLL_CALL, 3 * ROLL_CALL]);
-        plan.faults.push(Fault(kind, first, until));
+        let length = self.pick(&[SHORT_HOLD / 2, 2 * ROLL_CALL, 2 * ROLL_CALL, 3 * ROLL_CALL]);
+
+        // A master that hangs cannot be emptied, and its roll call must have begun.
+        let from = first + if kind == Kind::Hang(0) { 100 } else { 0 };
+        plan.faults.push(Fault(kind, from, from + length));
+
+        if self.chance(25) {
+            let at = first + self.below(2 * ROLL_CALL);
+            plan.faults.push(Fault(Kind::Reset(all), at, at));
+        }
+        if self.chance(25) && !plan.clients[0].job.is_periodic() {
+            plan.clients[0].usage = Usage::Detach;
+        }
     }
 }

@@ -29,6 +29,9 @@ pub(in crate::simulation) fn evicting_plan(seed: u64) -> Plan {
     let mut at = 3_000 + dice.below(5_000);
     let is_short = dice.chance(15);
     dice.add_rivals(&mut plan, is_short, at);
+    if dice.chance(40) {
+        dice.add_absence(&mut plan, at);
+    }
 
     for _ in 0..=dice.below(3) {
         let victims = dice.pick(&[Victims::Locks, Victims::Ledger, Victims::All, Victims::All]);

@@ -4,7 +4,7 @@ use super::super::checks::{self, Check, Releasing};
 use super::super::health::Health;
 use super::super::history::{Hold, Request};
 use super::super::plan::{FOREVER, Job, MAX_HOLD, MIN_VALIDITY, Millis, Usage};
-use super::super::time::{now, sleep, span, unless, up_to};
+use super::super::time::{now, sleep, sleep_until, span, unless, up_to};
 use super::Task;
 use crate::error::Error;
 use crate::lock::{Guard, Lock, Owner, Released, RunError};
@@ -35,7 +35,9 @@ impl Task<'_> {
                 }
                 _ => {}
             }
-            self.work().await;
+            if self.client.usage != Usage::Detach {
+                self.work().await;
+            }
         };
         let extend = async {
             while is_manual && guard.is_held() {
@@ -46,6 +48,7 @@ impl Task<'_> {
         let work = unless(guard.lost(), unless(extend, work));
         self.hold(request, &guard.held(), Some(asked), work).await;
         match self.client.usage {
+            Usage::Detach if guard.is_held() => return self.work_detached(request, guard).await,
             Usage::DropGuard => return Some(()),
             Usage::ByToken if guard.is_held() => {
                 return self.release_by_token(request, guard).await;
@@ -188,6 +191,7 @@ impl Task<'_> {
             Job::Reentrant => self.lock(request, owner).try_acquire().await.ok(),
             _ => None,
         };
+        checks::begin_detached(self.world, request, &guard.held(), now());
         let parts = guard.into_parts();
         if nested.is_some_and(|nested| nested.loss().is_none()) {
             let detail =
@@ -218,12 +222,35 @@ impl Task<'_> {
 
     async fn release_by_token(self, request: &Request, guard: Guard) -> Option<()> {
         let releasing = Releasing::begin(self.world, request, guard.held());
+        checks::begin_detached(self.world, request, &guard.held(), now());
         let parts = guard.into_parts();
         let released = self
             .redlock
             .release_all(parts.resources(), parts.token())
             .await;
         releasing.judge(self.world, request, &released);
+        Some(())
+    }
+
+    /// Nobody extends the lock meanwhile, or looks after its keys.
+    async fn work_detached(self, request: &Request, guard: Guard) -> Option<()> {
+        let (token, history) = (guard.token().to_owned(), &self.world.history);
+        let until =
+            checks::valid_until(&guard.held())?.min(now().saturating_add(up_to(self.client.hold)));
+        let hold = Hold {
+            request: request.clone(),
+            from: now(),
+            until: now() + self.world.plan.ttl,
+        };
+        history.borrow_mut().handed_over.insert(token.clone(), hold);
+
+        checks::begin_detached(self.world, request, &guard.held(), until);
+        let parts = guard.into_parts();
+        sleep_until(until).await;
+
+        let released = self.redlock.release_all(parts.resources(), parts.token());
+        released.await.ok()?;
+        history.borrow_mut().handed_over.get_mut(&token)?.until = now();
         Some(())
     }
 

@@ -5,7 +5,7 @@ mod periodic;
 
 use super::checks;
 use super::history::{Call, Demand, Request};
-use super::plan::{Client, FOREVER, Fault, Job, Kind, Millis};
+use super::plan::{Client, FOREVER, Fault, Job, Kind, Millis, Usage};
 use super::time::{now, sleep, sleep_until, span, together, unless, up_to};
 use super::world::World;
 use crate::error::Error;
@@ -67,6 +67,7 @@ async fn run_handle(world: &World<'_>, index: usize, client: &Client) {
         // Some handles are closed while their tasks still wait or hold.
         if random::draw().is_multiple_of(4) {
             task.is_closed.set(true);
+            task.note_unwatched_holds(index);
             let _left_to_expire = redlock.close(span(CLOSE_LIMIT)).await;
             sleep(CLOSE_LIMIT).await;
             checks::judge_waiters_after_close(world, index, &settings.list);
@@ -203,6 +204,22 @@ impl<'a> Task<'a> {
         let index = checks::begin_hold(self.world, request, held, asked);
         let _hold = DropGuard::new((), |()| checks::end_hold(self.world, index));
         unless(checks::watch_validity(self.world, request, held), work).await;
+    }
+
+    /// A handle that is closed takes its locks without a watchdog for detached ones.
+    fn note_unwatched_holds(self, client: usize) {
+        if self.client.usage != Usage::Manual {
+            return;
+        }
+
+        let history = self.world.history.borrow();
+        let holds = (history.open.iter())
+            .map(|(index, open)| (history.holds[*index].request.clone(), open.held.clone()));
+        let own = Vec::from_iter(holds.filter(|(request, _)| request.client == client));
+        drop(history);
+        for (request, held) in own {
+            checks::begin_detached(self.world, &request, &held, now());
+        }
     }
 
     async fn work(self) {

@@ -28,7 +28,12 @@ struct Interceptor<R> {
 }
 
 impl<R: Fn(&Memory, &str) -> Action + Send + Sync> Front for Interceptor<R> {
-    fn answer(&self, session: u64, request: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>) -> Option<Vec<u8>> {
+    fn answer(
+        &self,
+        session: u64,
+        request: &[Vec<u8>],
+        run: &dyn Fn() -> Vec<u8>,
+    ) -> Option<Vec<u8>> {
         let mut words = request.to_vec();
         if words[0] == b"EVAL" {
             words[1] = script_name(&words[1]).into();
@@ -50,7 +55,11 @@ pub(super) fn intercept(
 ) {
     let server = Arc::downgrade(&world.servers[master]);
     let faults = Rejecting(Arc::clone(&world.faults), master);
-    world.servers[master].put_behind(Arc::new(Interceptor { server, rule, faults }));
+    world.servers[master].put_behind(Arc::new(Interceptor {
+        server,
+        rule,
+        faults,
+    }));
 }
 
 /// Answers each request that contains one of these patterns with the reply beside it.

@@ -5,6 +5,7 @@ use super::{MOMENT, builder, connect, flush, masters};
 use crate::config::Topology;
 use crate::quorum::MARKER_KEY;
 use crate::simulation::cases::races::passes_with;
+use crate::simulation::history::Outage;
 use crate::simulation::plan::{FOREVER, Fault, Kind, Link, Millis, Plan, Replicated, TTL};
 use crate::simulation::time::{now, span};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -61,6 +62,15 @@ fn a_flush_just_after_the_handshakes_reading_gives_no_second_holder() {
     passes_with(&masters(1), async |world| {
         let holder = connect(world, builder(world)).await;
         let guard = holder.lock("a").ttl(span(TTL)).acquire().await.unwrap();
+        super::roll_calls::record_hold(world, &guard);
+        world.history.borrow_mut().outages.push(Outage {
+            master: 0,
+            from: now(),
+            until: now() + super::MOMENT,
+            is_down: false,
+            is_quarantined: true,
+            loses_keys: true,
+        });
 
         // The rival's reading shows a member, and its `SET` finds no key.
         let has_flushed = AtomicBool::new(false);
@@ -74,6 +84,6 @@ fn a_flush_just_after_the_handshakes_reading_gives_no_second_holder() {
 
         let rival = builder(world).connect().await.unwrap();
         let second = rival.lock("a").ttl(span(TTL)).try_acquire().await;
-        assert!(second.is_err() || !guard.is_held());
+        assert!(second.is_err() && guard.is_held());
     });
 }

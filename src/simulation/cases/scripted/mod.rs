@@ -9,6 +9,8 @@ mod intercept;
 mod ledgers;
 mod logins;
 mod periods;
+mod presence;
+mod put_back;
 mod readings;
 mod repairs;
 mod restorations;

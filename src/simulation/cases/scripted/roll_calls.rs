@@ -48,6 +48,14 @@ pub(super) async fn holder(world: &World<'_>) -> (Redlock, Guard) {
     (redlock, guard)
 }
 
+/// A [`holder`] that objects to a flush. On a sole server, only one that cannot subscribe does.
+async fn objecting_holder(world: &World<'_>) -> (Redlock, Guard) {
+    if world.plan.masters == 1 {
+        inject(world, Kind::NoPresence(0), world.plan.duration);
+    }
+    holder(world).await
+}
+
 /// Has the checks of the history watch over `guard`.
 pub(super) fn record_hold(world: &World<'_>, guard: &Guard) {
     let held = guard.held();
@@ -81,14 +89,14 @@ pub(super) fn inject(world: &World<'_>, kind: Kind, length: Millis) {
     world.faults.add(Fault(kind, now(), now() + length), None);
 }
 
-async fn until_all(world: &World<'_>, condition: impl Fn(Marker) -> bool) {
+pub(super) async fn until_all(world: &World<'_>, condition: impl Fn(Marker) -> bool) {
     for (_, server) in world.masters() {
         let marker = || Marker::parse(get(server, MARKER_KEY)?.as_bytes()).ok();
         until(|| marker().is_some_and(&condition)).await;
     }
 }
 
-async fn until_quarantined(world: &World<'_>) {
+pub(super) async fn until_quarantined(world: &World<'_>) {
     until_all(world, |marker| {
         marker.state == MarkerState::Member && !marker.by_roll_call
     })
@@ -96,7 +104,7 @@ async fn until_quarantined(world: &World<'_>) {
 }
 
 /// Requires that a new client gets the lock `a`, but not while `guard` is valid.
-async fn assert_excluded(world: &World<'_>, guard: &Guard) {
+pub(super) async fn assert_excluded(world: &World<'_>, guard: &Guard) {
     let validity = guard.remaining();
     let (began, rival) = (now(), newcomer(world));
     drop(acquire(&rival, "a").await);
@@ -110,7 +118,7 @@ async fn assert_excluded(world: &World<'_>, guard: &Guard) {
 #[test]
 fn a_long_hold_objects_although_a_new_client_is_quicker() {
     passes_everywhere(async |world| {
-        let (_redlock, guard) = holder(world).await;
+        let (_redlock, guard) = objecting_holder(world).await;
         sleep(SHORT_HOLD).await;
         strike_all(world, Kind::Flush).await;
         assert_excluded(world, &guard).await;
@@ -120,7 +128,7 @@ fn a_long_hold_objects_although_a_new_client_is_quicker() {
 #[test]
 fn a_hold_objects_although_it_was_short_when_its_handle_noticed_the_flush() {
     passes_everywhere(async |world| {
-        let (redlock, guard) = holder(world).await;
+        let (redlock, guard) = objecting_holder(world).await;
         strike_all(world, Kind::Flush).await;
 
         let began = now();
@@ -131,11 +139,13 @@ fn a_hold_objects_although_it_was_short_when_its_handle_noticed_the_flush() {
     });
 }
 
+/// The roll call cannot wait for a holder without a socket.
 #[test]
 fn a_late_objection_starts_the_quarantine() {
     passes_everywhere(async |world| {
         let (_redlock, guard) = holder(world).await;
         inject(world, Kind::Pause(0, Threads::All), 2 * ROLL_CALL);
+        inject(world, Kind::Reset(Link(Some(0), None)), 0);
         sleep(1).await;
         strike_all(world, Kind::Flush).await;
 
@@ -175,7 +185,7 @@ fn a_client_that_is_thawed_after_all_locks_have_expired_does_not_object() {
 #[test]
 fn a_holder_obeys_an_operator_who_ends_its_quarantine() {
     passes_everywhere(async |world| {
-        let (redlock, guard) = holder(world).await;
+        let (redlock, guard) = objecting_holder(world).await;
         strike_all(world, Kind::Flush).await;
         until_quarantined(world).await;
 
@@ -195,7 +205,7 @@ fn a_holder_obeys_an_operator_who_ends_its_quarantine() {
 #[test]
 fn a_flush_during_a_quarantine_stays_quarantined() {
     passes_everywhere(async |world| {
-        let (redlock, guard) = holder(world).await;
+        let (redlock, guard) = objecting_holder(world).await;
         strike_all(world, Kind::Flush).await;
         until_quarantined(world).await;
 
