@@ -46,7 +46,7 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    fn request(&self) {
+    pub(super) fn request(&self) {
         self.is_wanted.set(true);
         self.wake.notify_one();
     }

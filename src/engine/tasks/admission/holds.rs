@@ -8,7 +8,7 @@ use crate::engine::client::Stay;
 use crate::engine::shared::{Claim, LockState};
 use crate::master::ask;
 use crate::master::commands::parse;
-use crate::quorum::{Loss, Marker, Readers};
+use crate::quorum::{HOLD_CHECK, Loss, Marker, Readers};
 use crate::sys::clock;
 use futures_util::future::{OptionFuture, join, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -38,7 +38,8 @@ pub(super) enum Finding {
 }
 
 impl AdmissionDriver {
-    /// Returns `None` if `master` has not answered. `roll_call` is its marker, if that is *fresh*.
+    /// Returns `None` if `master` has not answered, or the next check must decide. `roll_call` is its
+    /// marker, if that is *fresh*.
     pub(super) async fn examine(
         &self,
         master: usize,
@@ -60,6 +61,15 @@ impl AdmissionDriver {
             }
             Some(_) => Finding::Lost,
         };
+
+        // A short hold ends within the roll call, so only one that has become long objects.
+        let becomes_long = self.engine.oldest_hold().map(|at| at.plus(HOLD_CHECK));
+        let now = clock::now();
+        if let Some(due) = becomes_long.filter(|due| finding == Finding::Lost && now < *due) {
+            tokio::time::sleep(now.until(due)).await;
+            self.checks[master].request();
+            return None;
+        }
 
         let until = lost.as_deref().map(LockState::valid_until);
         let remembered = &mut self.state.borrow_mut().remembered[master];
