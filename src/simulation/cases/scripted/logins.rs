@@ -66,7 +66,7 @@ fn a_flush_just_after_the_handshakes_reading_gives_no_second_holder() {
         world.history.borrow_mut().outages.push(Outage {
             master: 0,
             from: now(),
-            until: now() + super::MOMENT,
+            until: now() + MOMENT,
             is_down: false,
             is_quarantined: true,
             loses_keys: true,
