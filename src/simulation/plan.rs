@@ -16,7 +16,9 @@ pub(super) const INSPECTOR: usize = 999;
 pub(super) const TTL: Millis = 2_000;
 /// A [`Plan::ttl`] under which a lock outlasts a roll call, as does the time between two extensions.
 pub(super) const LONG_TTL: Millis = 9_000;
-/// How long masters without markers wait for an objection.
+/// How often a holder looks for a loss.
+pub(super) const HOLD_CHECK: Millis = 1_000;
+/// How long masters without markers wait for their holders at least.
 pub(super) const ROLL_CALL: Millis = 2_000;
 pub(super) const CONNECT_TIMEOUT: Millis = 1_000;
 /// How long roll calls prolong a request at most.
@@ -135,6 +137,8 @@ pub(super) enum Usage {
     Adopt,
     /// The guard is turned into its parts, which are released by their token.
     ByToken,
+    /// The same, but the task first works under those parts while they are valid.
+    Detach,
 }
 
 /// What the operator does, exactly as the manual says.
@@ -188,8 +192,8 @@ pub(super) enum Kind {
     Restart(usize, Data),
     /// The master is stopped, and then continued.
     Hang(usize),
-    /// The master answers writes with this error, and for `LOADING` reads too. `OOM` is for a
-    /// node of a group, and spares what needs no memory.
+    /// The master answers writes with this error, for `LOADING` reads too, and for `BUSY` the commands
+    /// of presence. `OOM` is for a node of a group, and spares what needs no memory.
     Reject(usize, &'static str),
     /// The master loses its keys, but no connection.
     Flush(usize),
@@ -205,6 +209,8 @@ pub(super) enum Kind {
     Death(usize),
     /// These threads of the client do not run.
     Pause(usize, Threads),
+    /// The ACL forbids the client to subscribe for roll calls, so that it neither shows nor counts holders.
+    NoPresence(usize),
     /// The operator runs `release --force` on the first resource.
     ForceRelease,
     /// A client with this wrong maximum TTL is connected.
