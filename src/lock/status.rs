@@ -76,6 +76,11 @@ impl Redlock {
             .filter(|master| masters.contains(*master))
             .collect();
         let trusts = core.assess(masters, clock::now()).await?;
+
+        // The caller has looked before any key was put back, which happens only on a sole master.
+        if matches!(&trusts[..], [sole] if sole.is_outdated) {
+            return Ok(Certainty::Unknown);
+        }
         Ok(Certainty::of_absence(
             trusts.iter().map(|trust| trust.certainty).collect(),
         ))

@@ -184,11 +184,11 @@ impl Faults {
                 Some(format!("-{code} try again later\r\n"))
             }
             Kind::NoPresence(client)
-                if words[0] == b"SUBSCRIBE"
-                    && words[1].starts_with(ROLL.as_bytes())
+                if (words[0] == b"PUBSUB"
+                    || words[0] == b"SUBSCRIBE" && words[1].starts_with(ROLL.as_bytes()))
                     && lock(&self.sessions).get(&(server, session)) == Some(&client) =>
             {
-                Some("-NOPERM no permissions to access a channel\r\n".to_owned())
+                Some("-NOPERM no permissions to run this command\r\n".to_owned())
             }
             _ => None,
         };

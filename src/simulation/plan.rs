@@ -209,7 +209,7 @@ pub(super) enum Kind {
     Death(usize),
     /// These threads of the client do not run.
     Pause(usize, Threads),
-    /// The ACL forbids the client to subscribe for roll calls, so that it neither shows nor counts holders.
+    /// The ACL forbids the client to subscribe for roll calls, and to count the subscribers.
     NoPresence(usize),
     /// The operator runs `release --force` on the first resource.
     ForceRelease,

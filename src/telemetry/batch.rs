@@ -4,9 +4,9 @@
 //! [`CAPACITY`], a histogram's samples are dropped and counted.
 
 use super::activity::Labels;
-use super::event::{Event, Votes, answer_label, attempt_label, by_label, name_of};
+use super::event::{Event, Votes, answer_label, attempt_label, by_label, extension_label, name_of};
 use super::metric::{self, Metric};
-use crate::quorum::{AcquireOutcome, ExtendOutcome};
+use crate::quorum::AcquireOutcome;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,11 +78,7 @@ impl Batch {
                     .count += 1;
             }
             Event::Extended { outcome, by, .. } => {
-                let outcome = match outcome {
-                    ExtendOutcome::Extended { .. } => "extended",
-                    ExtendOutcome::NotOurs { .. } => "not_ours",
-                    ExtendOutcome::Unsure => "unsure",
-                };
+                let outcome = extension_label(*outcome);
                 self.count(&metric::EXTENSIONS, [outcome.into(), by_label(*by).into()]);
             }
             Event::Lost {

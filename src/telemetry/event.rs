@@ -110,6 +110,14 @@ pub(super) fn attempt_label(outcome: AcquireOutcome) -> &'static str {
     }
 }
 
+pub(super) fn extension_label(outcome: ExtendOutcome) -> &'static str {
+    match outcome {
+        ExtendOutcome::Extended { .. } => "extended",
+        ExtendOutcome::NotOurs { .. } => "not_ours",
+        ExtendOutcome::Unsure => "unsure",
+    }
+}
+
 pub(super) fn answer_label(answer: Option<ReleaseOutcome>) -> &'static str {
     match answer {
         Some(ReleaseOutcome::WasOurs) => "was_ours",
