@@ -365,6 +365,14 @@ impl Guard {
         }
     }
 
+    /// As [`into_parts`](Self::into_parts) for a roll call, but this guard stays valid.
+    #[doc(hidden)]
+    pub fn mark_handed_over(&self) {
+        if self.is_held() {
+            self.state().share();
+        }
+    }
+
     pub(super) fn check_periodic(&self) -> Result<(), Error> {
         let options = Options {
             set: self.state().resources.len() > 1,

@@ -17,7 +17,11 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A master that can evict keeps no ledger.
     ("Backing", "eviction == Eviction::Never", "true"),
     // A master votes although its ledger is new.
-    ("Holders", "votes_from < complete_at", "false"),
+    (
+        "Holders",
+        "by_marker.after_ledger(self.view(master), now)",
+        "by_marker",
+    ),
     // One replica confirms a write, however large the group is.
     ("Backing", "replicas.div_ceil(2)", "1"),
     // Nobody is woken when a lock expires.

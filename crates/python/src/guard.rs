@@ -181,6 +181,13 @@ impl Guard {
         }
     }
 
+    /// Protects a lock without a watchdog that Python has dropped, also after this process has ended.
+    fn mark_handed_over(&self) {
+        if let any::Guard::Redlock(guard) = &*self.inner {
+            guard.mark_handed_over();
+        }
+    }
+
     fn tether(&self) -> Tether {
         Tether(self.share())
     }

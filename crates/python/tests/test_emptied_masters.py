@@ -94,10 +94,18 @@ def test_flush_gives_a_frozen_process_no_rival(program):
         holder.finish()
 
 
-def test_flush_gives_a_lock_that_was_handed_over_no_rival(program):
+@pytest.mark.parametrize(
+    "code",
+    [
+        'held = redlock.lock("k", watchdog=False).acquire()',
+        'quorumlock.Redlock(url).lock("k", watchdog=False).acquire().token',
+        'quorumlock.compat.Redis.from_url(url).lock("k", timeout=3600).acquire()',
+    ],
+)
+def test_flush_gives_a_lock_that_was_handed_over_no_rival(program, code):
     with servers.master() as master, Redlock(master.url) as rival:
-        code = 'held = redlock.lock("k", watchdog=False).acquire()'
-        program(code, urls=[master.url]).finish()
+        head = "import quorumlock.compat, warnings\nwarnings.simplefilter('ignore')\n"
+        program(f"{head}url = {master.url!r}\n{code}", urls=[master.url]).finish()
         flush(master)
         with pytest.raises(NoQuorum, match="detached lock"):
             rival.lock("k", wait=0).acquire()

@@ -33,6 +33,12 @@ impl LockState {
         self.end_with(Request::Detach);
     }
 
+    /// Keeps the hold of a lock whose token may have been passed on, but treats it as detached.
+    pub(crate) fn share(&self) {
+        self.forbid_put_back();
+        self.core.send(Request::Trace(self.valid_until()));
+    }
+
     /// Ends the hold of a lock whose keys the caller looks after from now on.
     pub(crate) fn end_quietly(self: &Arc<Self>) {
         self.end_with(Request::Forget);

@@ -82,8 +82,8 @@ pub(crate) enum Command {
     Raise(Box<Cmd>),
     /// Raises fencing counters in the background, after the grant.
     Spread(Box<Cmd>),
-    /// Subscribes to this channel, or unsubscribes.
-    Subscription(Box<Cmd>, Channel),
+    /// Subscribes to this channel if the flag is set, and otherwise unsubscribes.
+    Subscription(Box<Cmd>, Channel, bool),
     /// Loads a script that stands for a lock. It is answered like `Many`.
     Trace(Vec<Cmd>),
     One(Box<Cmd>),
@@ -273,7 +273,7 @@ impl Request {
             (Delete { notify, .. }, Delete { notify: other, .. }) => notify == other,
             (Unlist { ledger, .. }, Unlist { ledger: other, .. }) => ledger == other,
             (Record(_), Record(_)) => true,
-            (One(cmd), One(other)) | (Subscription(cmd, _), Subscription(other, _)) => {
+            (One(cmd), One(other)) | (Subscription(cmd, ..), Subscription(other, ..)) => {
                 cmd.args_iter().eq(other.args_iter())
             }
             _ => false,
@@ -422,7 +422,7 @@ impl Request {
             }
             Command::Raise(cmd)
             | Command::Spread(cmd)
-            | Command::Subscription(cmd, _)
+            | Command::Subscription(cmd, ..)
             | Command::One(cmd) => Cmd::clone(cmd),
             Command::Many(cmds) | Command::Checked(cmds, _) | Command::Trace(cmds) => {
                 return out.extend_from_slice(cmds);

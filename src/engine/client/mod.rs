@@ -48,6 +48,7 @@ use holds::Holds;
 use operations::{Id, Operations, Running};
 use roll_call::RollCalls;
 use std::collections::VecDeque;
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -85,6 +86,8 @@ pub(crate) struct Client {
     gate: Gate,
     roll_calls: RollCalls,
     operations: Operations,
+    /// When the request of the latest attempt began.
+    latest_request: Moment,
     cx: Context,
 }
 
@@ -120,6 +123,7 @@ impl Client {
             gate: Gate::new(),
             roll_calls: RollCalls::new(settings),
             operations: Operations::default(),
+            latest_request: Moment::MAX,
             cx: Context {
                 settings: Arc::clone(settings),
                 advisory: Arc::clone(advisory),
@@ -208,6 +212,7 @@ impl Client {
                 self.cx.leave_trace(lock.valid_until(), now);
                 lock.core.unlisted_holds.fetch_sub(1, Ordering::SeqCst);
             }
+            Request::Trace(until) => self.cx.leave_trace(until, now),
             Request::Wake => {}
             // Its key has probably been deleted, and an evicted marker would make that look like a loss.
             Request::Retain(_) if self.cx.links[0].eviction == Eviction::AllKeys => {}
@@ -257,7 +262,12 @@ impl Client {
         counters: Option<Counters>,
         now: Moment,
     ) {
-        self.handle_request_for_lock(now, now);
+        // The retries of one wait do not make a handle busy.
+        let began = acquire.request.budget.began();
+        if mem::replace(&mut self.latest_request, began) != began {
+            self.cx.linger.handle_request(now);
+        }
+        self.cx.attend(|_| true, now);
         self.answer_ahead(now);
         self.start(now, |id, cx| {
             Running::Acquire(acquire::Run::begin(id, acquire, counters, cx, now))
@@ -278,7 +288,7 @@ impl Client {
         }
     }
 
-    /// Subscribes for a lock that is asked for `at` this moment, which for an external one may have passed.
+    /// Subscribes for an external lock that is asked for `at` this moment, which may have passed.
     pub(super) fn handle_request_for_lock(&mut self, at: Moment, now: Moment) {
         self.cx.linger.handle_request(at);
         // No roll call is that short, so none has passed over a recent grant.
@@ -349,8 +359,8 @@ impl Client {
         // A lock without a watchdog may be meant to outlast the process, as Python hands one over.
         let holds = self.cx.holds.iter(now).map(|(_, lock)| lock);
         let unwatched = holds.filter(|lock| lock.is_held_at(now) && !lock.is_watched());
-        let until = unwatched.map(|lock| lock.valid_until()).max();
-        if let Some(until) = until.filter(|_| !self.cx.settings.is_external) {
+        let exposed = unwatched.filter(|lock| !lock.claim.is_deleted.load(Ordering::Relaxed));
+        if let Some(until) = exposed.map(|lock| lock.valid_until()).max() {
             self.cx.leave_trace(until, now);
         }
     }
@@ -552,6 +562,8 @@ impl Context {
 
     /// Shows every master that a detached lock is valid `until` then.
     fn leave_trace(&mut self, until: Moment, now: Moment) {
+        // An external lock can last longer than any roll call would wait.
+        let until = until.min(now.plus(self.settings.admission.max_ttl));
         for link in self.links.iter_mut() {
             link.attend_with(|it| it.handle_detached(until, now));
         }

@@ -146,7 +146,7 @@ impl Attendant {
         now: Moment,
     ) {
         match *command {
-            Command::Subscription(_, channel) => match reply {
+            Command::Subscription(_, channel, _) => match reply {
                 Err(fault) if fault.is_server_answer() => {
                     self.handle_rejected(channel, &fault, now)
                 }
@@ -255,7 +255,8 @@ impl Attendant {
     fn send(&mut self, channel: Channel, is_on: bool) {
         if let Some(roll) = &self.roll {
             let cmd = Box::new(roll.subscription(channel, is_on));
-            self.commands.push_back(Command::Subscription(cmd, channel));
+            self.commands
+                .push_back(Command::Subscription(cmd, channel, is_on));
         }
     }
 

@@ -51,6 +51,9 @@ pub(crate) struct Claim {
     pub(crate) adopted: AtomicBool,
     /// The time of the latest roll call in which its keys were put back; 0 if none, `u64::MAX` if they never may be.
     pub(in crate::engine) put_back_in: AtomicU64,
+    /// Set once its key was found deleted on a sole master that has lost nothing, as after a release
+    /// by its token. A later flush then takes nothing from it.
+    pub(in crate::engine) is_deleted: AtomicBool,
     max_ttl_ms: AtomicU64,
     ended: AtomicBool,
 }
@@ -120,6 +123,7 @@ impl Claim {
             is_record_late: AtomicBool::new(false),
             adopted: AtomicBool::new(false),
             put_back_in: AtomicU64::new(0),
+            is_deleted: AtomicBool::new(false),
             ended: AtomicBool::new(false),
         })
     }

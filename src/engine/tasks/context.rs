@@ -196,6 +196,7 @@ impl TaskContext {
     }
 
     pub(super) fn handle_close(&self) {
+        self.track_earlier_locks();
         self.client().handle_close(clock::now());
     }
 

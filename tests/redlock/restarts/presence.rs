@@ -4,7 +4,7 @@ use super::{
     assert_only_a_is_taken, command, flush, hold_a, marker, ms, ordinary, quarantine_of, secs,
     settings, undeclared,
 };
-use crate::fixture::{GENEROUS, connect_with};
+use crate::fixture::{GENEROUS, builder_for, connect_with};
 use crate::support::{await_admission, calls, eventually};
 use quorumlock::{Lock, QuarantineCause, Redlock};
 use quorumlock_masters::{
@@ -242,6 +242,32 @@ async fn a_single_lock_unsubscribes_with_its_release() {
     network.relays[0].both(Rule::Hold);
     assert!(!has_subscribers(&network[0]));
     assert_short_roll_call(&network[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_lock_that_has_waited_unsubscribes_with_its_release_too() {
+    let fleet = Fleet::start(1);
+    let builder = builder_for(fleet.urls())
+        .without_wake_ups()
+        .long_pause(ms(20));
+    let redlock = connect_with(builder).await;
+    command(&fleet[0], "SET a other PX 400");
+
+    let guard = redlock.lock("a").acquire().await.unwrap();
+    guard.release().await.unwrap();
+    assert!(!has_subscribers(&fleet[0]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_socket_that_may_no_longer_unsubscribe_is_replaced() {
+    let fleet = Fleet::start(1);
+    let url = user_without(&fleet[0], "keys", fleet[0].address());
+    let redlock = ordinary([url]).await;
+    let guard = hold_a(&redlock, |lock| lock).await;
+
+    command(&fleet[0], "ACL SETUSER app -unsubscribe");
+    guard.release().await.unwrap();
+    assert!(eventually(GENEROUS, || !has_subscribers(&fleet[0])).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,7 @@ use super::{
     secs,
 };
 use crate::fixture::{GENEROUS, builder_for, connect_with};
-use crate::support::eventually;
+use crate::support::{calls, eventually};
 use futures_util::future::join_all;
 use quorumlock::{Lock, Loss, Released, Restarts};
 use quorumlock_masters::{Close, Fleet, Network, Server};
@@ -178,6 +178,21 @@ async fn a_key_that_is_deleted_after_it_was_put_back_stays_deleted() {
     command(&fleet[0], "DEL a");
     assert!(guard.extend(secs(30)).await.unwrap_err().is_lost());
     assert!(!fleet[0].exists("a"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_that_was_released_by_its_token_is_neither_put_back_nor_objected_for() {
+    let fleet = Fleet::start(1);
+    let holder = ordinary(fleet.urls()).await;
+    let other = ordinary(fleet.urls()).await;
+    let guard = hold_a(&holder, Lock::without_watchdog).await;
+    other.release("a", guard.token()).await.unwrap();
+
+    // A check reads the marker and the key, and then the marker once more. The next one follows.
+    let reads = calls(&fleet[0], "get");
+    assert!(eventually(GENEROUS, || calls(&fleet[0], "get") > reads + 5).await);
+    flush(&fleet);
+    drop(other.lock("a").try_acquire().await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -163,6 +163,8 @@ impl AdmissionDriver {
                     .answer(master, stay, Channel::Marker(marker.since));
             }
         } else if was_member {
+            self.find_deleted(master, self.checks[master].begun.get())
+                .await;
             self.close_gap(master, stay).await;
         }
         Some(())

@@ -4,7 +4,7 @@
 //! `quorum/admission/objection.rs` decides.
 
 use super::AdmissionDriver;
-use crate::engine::client::Stay;
+use crate::engine::client::{Command, Stay};
 use crate::engine::shared::{Claim, LockState};
 use crate::master::ask;
 use crate::master::commands::parse;
@@ -16,6 +16,7 @@ use redis::Value;
 use std::future::ready;
 use std::iter::zip;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// How many locks are read or written at once. All of them together could overflow the link's backlog.
 pub(super) const LOCKS_PER_PAGE: usize = 512;
@@ -57,7 +58,7 @@ impl AdmissionDriver {
         // A key that was put back in this roll call may be gone again, because another has begun.
         let was_put_back = |lock: &Arc<LockState>| !lock.may_put_back(roll_call);
         let is_ambiguous =
-            may_restore && lost.is_some() && self.engine.holds().iter().any(was_put_back);
+            may_restore && lost.is_some() && self.exposed_holds().iter().any(was_put_back);
         let roll_call = match roll_call {
             Some(_) if is_ambiguous => self.read_stage().await?.roll_call(),
             _ => roll_call,
@@ -66,7 +67,7 @@ impl AdmissionDriver {
         let is_restorable = |lock: &Arc<LockState>| lock.is_held() && lock.may_put_back(roll_call);
         let finding = match lost {
             None => Finding::Intact,
-            Some(_) if may_restore && self.engine.holds().iter().all(is_restorable) => {
+            Some(_) if may_restore && self.exposed_holds().iter().all(is_restorable) => {
                 Finding::Restorable
             }
             Some(_) => Finding::Lost,
@@ -89,6 +90,58 @@ impl AdmissionDriver {
         );
         remembered.restoring_until = until.filter(|_| finding == Finding::Restorable);
         Some(finding)
+    }
+
+    /// The locks that a flush would take from their holders.
+    pub(super) fn exposed_holds(&self) -> Vec<Arc<LockState>> {
+        let mut holds = self.engine.holds();
+        holds.retain(|lock| !lock.claim.is_deleted.load(Relaxed));
+        holds
+    }
+
+    /// Looks for some of the keys that no watchdog extends, a page for each `turn`. Another process
+    /// may have released such a lock by its token, and a flush must not bring it back.
+    pub(super) async fn find_deleted(&self, master: usize, turn: u64) -> Option<()> {
+        let check = self
+            .grant_check(master)
+            .filter(|_| self.engine.quorum_config.masters == 1)?;
+        let mut holds = self.exposed_holds();
+        holds.retain(|lock| !lock.is_watched());
+        let pages = holds.len().div_ceil(LOCKS_PER_PAGE) as u64;
+        let page = holds
+            .chunks(LOCKS_PER_PAGE)
+            .nth(usize::try_from(turn.checked_rem(pages)?).ok()?)?;
+
+        let losses = self.state.borrow().remembered[master].unexamined_losses;
+        let found = self
+            .read_locks(master, page)
+            .await
+            .filter(|_| losses == 0)?;
+        let gone = Vec::from_iter(zip(page, found).filter(|(_, found)| *found != Found::Ours));
+        gone.first()?;
+
+        // The marker is read last, which rules out a flush.
+        self.engine
+            .observe(master, Command::Checked(Vec::new(), Some(check)))
+            .await?;
+        for (lock, found) in gone {
+            if found == Found::Foreign && lock.is_held() && !self.engine.core.settings.is_external {
+                lock.lose(Loss::NotOurs {
+                    missing: 0,
+                    foreign: 1,
+                });
+            }
+
+            // An evicted lock has only its entry in the ledger left, and must object to the loss of that.
+            let is_listed =
+                !lock.claim.listed.get().is_empty() && !lock.claim.is_unlisted.load(Relaxed);
+            let has_ledger = self.engine.links()[master].ledger.key().is_some();
+            lock.claim
+                .is_deleted
+                .store(!(is_listed && has_ledger), Relaxed);
+            lock.forbid_put_back();
+        }
+        Some(())
     }
 
     /// Lets a socket that was late or interrupted put keys back again. Its master must be a member.
@@ -136,7 +189,7 @@ impl AdmissionDriver {
     /// A lock that `master` has granted and no longer has, and on which a caller still relies. After
     /// a flush, the first page decides.
     async fn find_lost_lock_on(&self, master: usize) -> Option<Option<Arc<LockState>>> {
-        let mut holds = self.engine.holds();
+        let mut holds = self.exposed_holds();
         holds.retain(|lock| lock.claim.granted.get().contains(master));
 
         for page in holds.chunks(LOCKS_PER_PAGE) {

@@ -104,7 +104,7 @@ impl AdmissionDriver {
     async fn put_back_in(&self, marker: Marker) -> Stage {
         let mut count = 0;
         let mut stage = Stage::RollCall(marker);
-        for page in self.engine.holds().chunks(LOCKS_PER_PAGE) {
+        for page in self.exposed_holds().chunks(LOCKS_PER_PAGE) {
             match self.put_page_back(page, marker, &mut count).await {
                 Stage::Closed => return Stage::Closed,
                 after if after != Stage::RollCall(marker) => stage = after,

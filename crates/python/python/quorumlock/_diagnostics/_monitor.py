@@ -221,6 +221,8 @@ class Watch:
         if not self.guard.is_held():
             return
         self._is_collected = True
+        if not self._in_block and not self.request.watchdog:
+            self.guard.mark_handed_over()
         outcome = "it is released" if self._in_block else "it stays locked"
         message = f"the lock on {self.request} was garbage-collected while held; {outcome}"
         warnings.warn(message, ResourceWarning, stacklevel=2)

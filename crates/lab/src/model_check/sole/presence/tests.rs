@@ -451,7 +451,7 @@ mod ablations {
         is_needed::<IgnoresGaps>(
             bounds,
             "2 connects, Reset(1), Flush, 2 reads, 2 reads, 2 claims, a tick, 2 reads, 2 counts, \
-             1 connects, 1 reads, 1 counts, 1 compares, 1 examines, 1 judges, 2 commits, 2 asks, \
+             1 connects, 1 compares, 1 examines, 1 reads, 1 counts, 1 judges, 2 commits, 2 asks, \
              Flush, 1 puts back, 1 confirms",
         );
     }
