@@ -8,9 +8,6 @@ use super::readings::{Permission, Purpose};
 use super::scratch::{LIFETIME, remove};
 use crate::client::direct::{Connection, Entry};
 
-/// No roll call counts the subscribers of this channel.
-const ROLL_PROBE: &[u8] = b"quorumlock:roll:probe";
-
 /// Returns the result of each probe. The caller must delete `key`.
 pub(super) async fn try_all(
     entry: &Entry,
@@ -26,7 +23,7 @@ pub(super) async fn try_all(
     let queue = layout::queue_of(key);
     let holder = layout::holder_record_of(key);
     let marker = &entry.master.marker_key();
-    let commands: [(&'static str, Purpose, &[&[u8]]); 20] = [
+    let commands: [(&'static str, Purpose, &[&[u8]]); 18] = [
         (
             "SET",
             Purpose::Locks,
@@ -61,12 +58,6 @@ pub(super) async fn try_all(
             &[b"SET", marker, b"-", b"NX", b"XX"],
         ),
         ("TIME", Purpose::Restarts, &[b"TIME"]),
-        ("PUBSUB NUMSUB", Purpose::RollCalls, &[b"PUBSUB", b"NUMSUB"]),
-        (
-            "SCRIPT EXISTS",
-            Purpose::RollCalls,
-            &[b"SCRIPT", b"EXISTS", &[b'0'; 40]],
-        ),
         ("GET", Purpose::FairWaiting, &[b"GET", &queue]),
         ("GET", Purpose::Holders, &[b"GET", &holder]),
         ("PUBLISH", Purpose::WakeUps, &[b"PUBLISH", &channel, b""]),
@@ -86,17 +77,13 @@ pub(super) async fn try_all(
     }
     remove(conn, &counter).await;
     tried.extend(try_records(conn, marker).await);
-
-    for (purpose, channel) in [
-        (Purpose::WakeUps, &channel[..]),
-        (Purpose::RollCalls, ROLL_PROBE),
-    ] {
-        tried.push(Permission {
-            command: "SUBSCRIBE",
-            purpose,
-            answer: entry.subscribe(channel, reply_timeout).await,
-        });
-    }
+    tried.extend(try_roll(entry, conn, reply_timeout).await);
+    let answer = entry.subscribe(&channel, reply_timeout).await;
+    tried.push(Permission {
+        command: "SUBSCRIBE",
+        purpose: Purpose::WakeUps,
+        answer,
+    });
     tried
 }
 
@@ -113,4 +100,25 @@ async fn try_records(conn: &mut Connection, marker: &[u8]) -> Vec<Permission> {
         });
     }
     tried
+}
+
+/// No roll call counts the subscribers of the channel that this uses.
+async fn try_roll(entry: &Entry, conn: &mut Connection, timeout: Duration) -> [Permission; 3] {
+    let counted = conn.query(&[b"PUBSUB", b"NUMSUB"]).await.map(drop);
+    let found = conn
+        .query(&[b"SCRIPT", b"EXISTS", &[b'0'; 40]])
+        .await
+        .map(drop);
+    let subscribed = entry.subscribe(b"quorumlock:roll:probe", timeout).await;
+
+    let tried = [
+        ("PUBSUB NUMSUB", counted),
+        ("SCRIPT EXISTS", found),
+        ("SUBSCRIBE", subscribed),
+    ];
+    tried.map(|(command, answer)| Permission {
+        command,
+        purpose: Purpose::RollCalls,
+        answer,
+    })
 }

@@ -142,7 +142,27 @@ fn finding(
     commands: &str,
 ) -> Finding {
     let who = on(deployment, indices);
-    let (keys, why, fix) = match purpose {
+    let (keys, why, fix) = explain(purpose);
+    let what = format!("The user lacks permission for {commands} with {keys} {who}.");
+    let fix = format!("ACL SETUSER … {fix}");
+    let finding = match purpose {
+        Purpose::Locks => Finding::danger("rights", indices, what),
+        Purpose::FairWaiting | Purpose::Holders | Purpose::Releases | Purpose::Repairs => {
+            Finding::note("rights", what)
+        }
+        Purpose::Fences
+        | Purpose::Notes
+        | Purpose::Restarts
+        | Purpose::RollCalls
+        | Purpose::Records
+        | Purpose::WakeUps => Finding::warning("rights", indices, what),
+    };
+    finding.with_advice(why, &fix)
+}
+
+/// The keys or channels of a purpose, what is lost without them, and the rules that grant them.
+fn explain(purpose: Purpose) -> (&'static str, &'static str, &'static str) {
+    match purpose {
         Purpose::Locks => (
             "lock keys",
             "Locks cannot be acquired, extended or released there.",
@@ -198,20 +218,5 @@ fn finding(
             "Waiters get no release notifications from it and fall back to polling.",
             "+subscribe +unsubscribe +publish &quorumlock:free:*",
         ),
-    };
-    let what = format!("The user lacks permission for {commands} with {keys} {who}.");
-    let fix = format!("ACL SETUSER … {fix}");
-    let finding = match purpose {
-        Purpose::Locks => Finding::danger("rights", indices, what),
-        Purpose::FairWaiting | Purpose::Holders | Purpose::Releases | Purpose::Repairs => {
-            Finding::note("rights", what)
-        }
-        Purpose::Fences
-        | Purpose::Notes
-        | Purpose::Restarts
-        | Purpose::RollCalls
-        | Purpose::Records
-        | Purpose::WakeUps => Finding::warning("rights", indices, what),
-    };
-    finding.with_advice(why, &fix)
+    }
 }
