@@ -50,7 +50,7 @@ pub(in crate::simulation) fn begin_hold(
     let backers = request.list.iter().copied().filter(backs).collect();
     check_limit(world.plan, history, request, held, &backers);
     check_detached(world.plan, history, request, held);
-    check_backing(world, history, request, held);
+    check_backing(world, history, request, held, None);
     if let Some(asked) = asked {
         check_fences(world, history, request, held, asked);
     }
@@ -179,7 +179,7 @@ pub(super) fn inspect(world: &World<'_>) {
             continue;
         }
         let request = history.holds[index].request.clone();
-        check_backing(world, history, &request, &held);
+        check_backing(world, history, &request, &held, Some(index));
         check_recreation(world, history, index);
         if has_put_back(world, history, from, &held) {
             history.count(PUT_BACK);
@@ -333,7 +333,15 @@ fn leave_room(rivals: &[(&usize, &Open)], request: &Request, held: &Held) -> boo
 /// Each master of a quorum must keep the keys until the validity ends. One that has lost them still
 /// counts for a validity that began before: no client can prevent that, and the quarantine or a
 /// broken [assumption](may_overlap) answers for it. A group loses keys until its failover is over.
-fn check_backing(world: &World<'_>, history: &mut History, request: &Request, held: &Held) {
+///
+/// `index` is that of its hold, unless it has just been granted.
+fn check_backing(
+    world: &World<'_>,
+    history: &mut History,
+    request: &Request,
+    held: &Held,
+    index: Option<usize>,
+) {
     let began = valid_until(held)
         .unwrap_or(0)
         .saturating_sub(world.plan.ttl);
@@ -365,6 +373,10 @@ fn check_backing(world: &World<'_>, history: &mut History, request: &Request, he
             span.saturating_sub(Duration::from_millis(1)),
         ) || has_lost_ledger(history, server, now().saturating_sub(ROLL_CALL))
             || awaits_ledger(world.plan, history, server)
+            || has_lost_ledger(history, server, began)
+                && index.is_some_and(|index| {
+                    was_passed_over(world.plan, history, &history.holds[index])
+                })
     };
     let backs = |server: &usize| {
         has_keys_on(world, *server, held, held.remaining())

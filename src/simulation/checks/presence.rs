@@ -8,7 +8,7 @@
 //! A holder with a guard is then still safe if it was running and in touch throughout.
 
 use super::super::health::{Health, RECOVERY};
-use super::super::history::{History, Hold};
+use super::super::history::{Demand, History, Hold};
 use super::super::plan::{Fault, HOLD_CHECK, Kind, Millis, Plan, ROLL_CALL, TIMEOUT};
 use super::super::presence::{RollCall, SocketLife, Subject};
 use super::roll_calls::{is_quarantine, roll_calls};
@@ -133,6 +133,15 @@ pub(super) fn needless_wait(plan: &Plan, history: &History) -> Option<Violation>
         return None;
     }
 
+    // Only a grant reveals a new ledger to admission, so nobody need end its roll call for a held lock.
+    let is_free = |demand: &Demand, from, until| {
+        let is_wanted = |name: &String| demand.request.names.contains(name);
+        let mut holds = history
+            .holds
+            .iter()
+            .filter(|it| it.from < until && from < it.until);
+        !holds.any(|hold| hold.request.names.iter().any(is_wanted))
+    };
     let is_needless = |roll_call: &RollCall, from: Millis| {
         let until = from + ANSWER_TIME;
         let health = Health::during(plan, history, from.saturating_sub(RECOVERY), until);
@@ -140,6 +149,7 @@ pub(super) fn needless_wait(plan: &Plan, history: &History) -> Option<Violation>
         let can_end_it = history.demands.iter().any(|demand| {
             let client = demand.request.client;
             demand.from <= from
+                && (roll_call.subject == Subject::Marker || is_free(demand, from, until))
                 && until <= demand.until
                 && is_well(client)
                 && !lacks_presence(history, client)
