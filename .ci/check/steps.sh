@@ -193,7 +193,7 @@ step_all_on_newer_servers() {
 step_oldest_server() {
   is_installed redis-6 || { skip tests_on_redis-6; return; }
   QUORUMLOCK_TEST_SERVER=redis-6 run_tests 'binary(redlock) & not test(/acl|snapshot|an_error_in_the_middle/)
-    & test(/guarded::|restarts::quarantine::|restarts::failover::|restarts::repair::|restarts::bounded::|all_or_none::|^kinds::|^holders::|fair::|handshake::/)'
+    & test(/guarded::|restarts::quarantine::|restarts::presence::|restarts::put_back::|restarts::failover::|restarts::repair::|restarts::bounded::|all_or_none::|^kinds::|^holders::|fair::|handshake::/)'
 }
 # The quarantine rests on statistics and recovery functions that differ between versions.
 step_other_postgres() {
