@@ -134,7 +134,8 @@ def test_no_first_call_releases_the_gil(program, urls):
                 redlock.holder(key)
         replies = ["run_id:a\\r\\nuptime_in_seconds:999", *[None] * 5]
         with contextlib.suppress(ValueError):
-            _native.judge(("default", datetime.timedelta(seconds=9), None), replies, (0, 0, False), None)
+            policy = "default", datetime.timedelta(seconds=9), None
+            _native.judge(policy, replies, (0, 0, False), None)
         _native.read_certificates([_native.parse_path(quorumlock.__file__), None, None], [""] * 3)
         redlock.close()
     """

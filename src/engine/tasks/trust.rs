@@ -82,7 +82,7 @@ pub(super) async fn known(
     let vote = || engine.links().check_voter(master, clock::now());
 
     // A failed check has the marker read again, which may begin a roll call. Its outcome then decides.
-    for _ in 0..2 {
+    for _ in 0..3 {
         // The read may have overtaken the admission of a new connection.
         let is_pending = |fault: Fault| fault.kind() == FaultKind::NotAdmitted;
         let is_decided = || !vote().is_err_and(is_pending) || engine.links().is_settled();
@@ -107,6 +107,8 @@ pub(super) async fn known(
 
         let checked = Command::Checked(Vec::new(), Some(check));
         match engine.request(master, checked).await {
+            // Another task is having the marker read again, as a repair does after a roll call.
+            Ok(_) if admission.marker(master).is_none() => {}
             // A quarantine or a ledger's roll call may have ended only after the answer.
             Ok(_) => {
                 let counted = admission.check_at(master, since);

@@ -81,6 +81,13 @@ impl Testbed {
         let masters = Fleet::with(plan.setting.masters, |master| server(&plan, master))
             .map_err(|error| RunError::new(error.to_string()))?;
         admit(&plan, &masters)?;
+
+        // Simulated clients cannot subscribe, which decides this scenario.
+        for master in masters.iter().filter(|_| name == "flush-frozen-holder") {
+            let forbidden = master.command(&["ACL", "SETUSER", "default", "-pubsub"]);
+            forbidden.map_err(|error| RunError::new(error.to_string()))?;
+        }
+
         let mut relays = BTreeMap::new();
         for (client, own) in (0_u8..).zip(&plan.clients) {
             for index in 0..own.list.len() {

@@ -83,7 +83,7 @@ class Judge:
         return AGAIN if ruling.kind == "granted" and records else ruling, max_ttl
 
     async def _count_holders(self, server: Server, marker: str) -> tuple[int, int, bool]:
-        """Returns who is present in a roll call, who has answered, and whether a lock is detached."""
+        """Returns how many are present, how many have answered, and whether a lock is detached."""
         database = int(self.redis.connection_pool.connection_kwargs.get("db") or 0)
         if names := roll_call_names(server.policy, database, marker):
             channels, hashes = names
