@@ -85,6 +85,9 @@ class Judge:
     async def _count_holders(self, server: Server, marker: str) -> tuple[int, int, bool]:
         """Returns how many are present, how many have answered, and whether a lock is detached."""
         database = int(self.redis.connection_pool.connection_kwargs.get("db") or 0)
+        if marker.startswith("fresh"):
+            with contextlib.suppress(ResponseError):  # The client may have used SELECT.
+                database = int((await self._reply(self.redis.client_info()))["db"])
         if names := roll_call_names(server.policy, database, marker):
             channels, hashes = names
             with contextlib.suppress(ResponseError):  # Such a user ends a roll call by time.
