@@ -26,6 +26,12 @@ pub fn without_ledger(mut builder: crate::Builder) -> crate::Builder {
     builder
 }
 
+/// Makes a handle that only maintains the masters, and leaves their memory to the locks.
+pub fn for_maintenance(mut builder: crate::Builder) -> crate::Builder {
+    builder.takes_locks = false;
+    without_ledger(builder)
+}
+
 /// Makes a handle for [`ExternalLock`]s. It does without a ledger that the ACL forbids, and takes a
 /// flush beside replicas for no failover.
 pub fn for_external_locks(mut builder: crate::Builder) -> crate::Builder {

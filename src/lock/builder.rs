@@ -53,6 +53,7 @@ pub struct Builder {
     pub(crate) roll_call: Duration,
     pub(crate) keeps_ledger: bool,
     pub(crate) is_external: bool,
+    pub(crate) takes_locks: bool,
     fence_jump: Option<bool>,
     warn_held_percent: u32,
 }
@@ -107,6 +108,7 @@ impl Builder {
             roll_call: ROLL_CALL,
             keeps_ledger: true,
             is_external: false,
+            takes_locks: true,
             fence_jump: None,
             warn_held_percent: WARN_HELD_PERCENT,
         }
@@ -382,6 +384,7 @@ impl Builder {
             fence_jump: self.fence_jump.map_or_else(fence_jump_variable, Ok)?,
             keeps_ledger: self.keeps_ledger,
             is_external: self.is_external,
+            takes_locks: self.takes_locks,
             connect_timeout,
             wake_ups: self.wake_ups,
             fair: self.fair && self.wake_ups,

@@ -59,6 +59,7 @@ impl Fixture {
             fence_jump: true,
             keeps_ledger: true,
             is_external: false,
+            takes_locks: true,
             is_max_ttl_stated: true,
             quorum_config: QuorumConfig {
                 masters,

@@ -26,6 +26,8 @@ pub(crate) struct Settings {
     pub(crate) keeps_ledger: bool,
     /// Whether the handle serves [external locks](super::external).
     pub(crate) is_external: bool,
+    /// Unset for a handle that only maintains the masters, and so need not subscribe.
+    pub(crate) takes_locks: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) wake_ups: bool,
     /// Whether waiters queue on a master.

@@ -176,7 +176,7 @@ impl Supervisor {
         let extras = Extras {
             commands,
             takes_roll_calls: self.engine.core.settings.takes_roll_calls(),
-            subscribes: self.engine.core.settings.keeps_ledger,
+            subscribes: self.engine.core.settings.takes_locks,
         };
         let (mut connected, primary) = group.connect(endpoint, extras, timeout, on_end).await?;
 

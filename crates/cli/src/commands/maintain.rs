@@ -29,7 +29,7 @@ pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Resul
     };
 
     // Nothing is locked, and creating a ledger could make a nearly full master evict a lock.
-    let builder = quorumlock::__private::without_ledger(Redlock::builder());
+    let builder = quorumlock::__private::for_maintenance(Redlock::builder());
     session::run_on(builder, settings, restarts, None, work).await
 }
 
