@@ -72,7 +72,7 @@ impl Remembered {
         self.lost_until = self.lost_until.max(until);
     }
 
-    /// Whether the client still relies on a lock that the master has lost for good.
+    /// Whether the client still relies on a lock that is gone and cannot be put back.
     pub fn has_lost_lock(&self, now: Moment) -> bool {
         self.lost_until > Some(now)
     }

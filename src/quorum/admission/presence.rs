@@ -68,7 +68,7 @@ impl Presence {
         };
     }
 
-    /// A key is gone for good, or the subscription has failed.
+    /// A key cannot be put back, or the subscription has failed.
     pub fn handle_gap(&mut self) {
         self.has_gap = true;
     }

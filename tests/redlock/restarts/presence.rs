@@ -1,4 +1,4 @@
-//! A roll call waits for whoever may hold a lock, and for nobody else.
+//! A roll call waits for the handles that may hold a lock, and for no others.
 
 use super::{
     assert_only_a_is_taken, command, flush, hold_a, marker, ms, ordinary, quarantine_of, secs,

@@ -183,7 +183,7 @@ impl AdmissionDriver {
         Some(())
     }
 
-    /// Has admission act on a lock that is lost for good, and tells the holders that have a rival.
+    /// Has admission act on a lock that cannot be put back, and tells the holders that have a rival.
     pub(super) async fn object(&self, master: usize) {
         self.engine.attendant(master, Attendant::handle_gap);
         self.recheck_admission(master);

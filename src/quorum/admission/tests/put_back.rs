@@ -66,7 +66,7 @@ fn keys_are_put_back_only_in_a_roll_call_without_another_objection() {
     let cases = [
         ("a flush",               running,                                      restoring("now"),    true),
         ("another process",       running,                                      restoring("before"), false),
-        ("a lock lost for good",  running,                                      also_lost,           false),
+        ("an unrestorable lock",  running,                                      also_lost,           false),
         ("the roll call is over", ended,                                        restoring("now"),    false),
         ("declared new",          in_roll_call(|it| it.is_declared_new = true), restoring("now"),    false),
         ("a group",               in_roll_call(in_group),                       restoring("now"),    false),

@@ -120,7 +120,7 @@ impl Server {
         true
     }
 
-    /// Enters a lock in the ledger, whoever else is there.
+    /// Enters a lock in the ledger, even beside another holder.
     pub(super) fn list(&mut self, token: Token, until: u8) {
         if let Some(ledger) = self.open_ledger() {
             ledger.entries[token.client] = Some(Key {
