@@ -6,11 +6,19 @@
 
 : "${state:?this file is sourced by ./check}"
 
+# Prints the major version of the PostgreSQL that the tests start: see `Programs::find` in crates/masters.
+postgres_version() {
+  local debian
+  debian=$(compgen -G '/usr/lib/postgresql/*/bin/initdb' | sort -V | tail -1) || true
+  PATH=${QUORUMLOCK_POSTGRES:-${debian%/*}}:$PATH initdb --version 2>/dev/null | grep -oP '\) \K\d+' | head -1
+}
+
 # Whether a test that is marked as needing $1 can run.
 is_installed() {
   case $1 in
     redis-[0-9] | valkey-[0-9]) [ -x "target/servers/${1/-/-server-}" ] ;;
     postgres) [ -n "${QUORUMLOCK_POSTGRES:-}" ] || has initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
+    postgres-[0-9][0-9]) [ "$(postgres_version)" -ge "${1#*-}" ] 2>/dev/null ;;
     pgbouncer | pgpool) PATH=$PATH:/usr/sbin has "$1" ;;
     python3) [ -x /usr/bin/python3 ] ;;
     redis-py) /usr/bin/python3 -c 'import redis' 2>/dev/null ;;

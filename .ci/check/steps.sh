@@ -208,6 +208,10 @@ step_other_postgres() {
     micromamba create --quiet --yes --prefix "$programs/$version" --override-channels --channel conda-forge "postgresql=$version"
     QUORUMLOCK_POSTGRES=$programs/$version/bin run_tests 'binary(postgres) & test(/^checks::|^promotion::|^restarts::|^stamps::/)'
   done
+
+  # Not `run_tests`, which judges the marks by the default server, and so may skip these.
+  QUORUMLOCK_POSTGRES=$programs/18/bin nextest run --run-ignored all --status-level pass \
+    -E 'binary(postgres) & test(/^login_triggers::|^poolers::a_pooler/)' 2>&1 | tee -a "$state/results"
 }
 step_no_crypto_provider() {
   local built=${CARGO_TARGET_DIR:-target}/debug dependencies

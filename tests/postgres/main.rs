@@ -17,6 +17,7 @@ mod libpq;
 #[cfg(feature = "tracing")]
 mod log_events;
 mod login_errors;
+mod login_triggers;
 mod logins;
 mod loss;
 mod operations;

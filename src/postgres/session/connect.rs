@@ -32,14 +32,12 @@ const MIN_VERSION: i32 = 130_000;
 /// Defaults meant for ordinary sessions must not interrupt a wait or lose a fencing token.
 const STARTUP_OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c synchronous_commit=on -c client_min_messages=warning";
 
-/// Not every supported version has these timeouts, so they cannot be startup options.
+/// Restores [`STARTUP_OPTIONS`], which a login trigger can override: a null value resets a setting.
 ///
-/// The same scan of `pg_settings` shows whether a startup option arrived as one. Its source is
-/// `session` if a pooler has repeated it with `SET`. The view omits custom settings such as the nonce.
-const DISABLE_TIMEOUTS: &str = "SELECT bool_or(name = 'client_min_messages' AND source = 'client'), \
-    count(CASE WHEN name <> 'client_min_messages' THEN set_config(name, '0', false) END) \
-    FROM pg_catalog.pg_settings \
-    WHERE name IN ('client_min_messages', 'idle_session_timeout', 'transaction_timeout')";
+/// It also disables two timeouts. Not every supported version has them, so they cannot be startup options.
+const APPLY_SETTINGS: &str = "SELECT set_config(name, CASE WHEN name LIKE '%timeout' THEN '0' END, false) \
+    FROM pg_catalog.pg_settings WHERE name IN ('statement_timeout', 'lock_timeout', \
+    'synchronous_commit', 'client_min_messages', 'idle_session_timeout', 'transaction_timeout')";
 
 /// Makes the server notice a waiter that has disconnected.
 const CHECK_CLIENT: &str = "SELECT set_config(name, '1s', false) \
@@ -123,7 +121,7 @@ impl Connector {
         target: Target,
         credentials: &Credentials,
     ) -> Result<Session, Fault> {
-        // The nonce is sent as a startup option and read back. A backend without it is a pooler's.
+        // The nonce is a startup option. A backend that was started without it is a pooler's.
         let nonce = uuid::Uuid::new_v4().simple().to_string();
         let mut session = self.log_in(target, credentials, &nonce).await?;
         with_timeout(RESPONSE_TIMEOUT, self.prepare(&mut session, &nonce)).await?;
@@ -235,22 +233,18 @@ impl Connector {
         session.needs_stamps = column(&row, "allows_standbys")? && !session.max_ttl.is_zero();
 
         // These share one round trip.
-        let (quarantined_until, role, database, has_plpgsql, prepared, watched, has_own_options) = tokio::join!(
+        let (applied, quarantined_until, role, database, has_plpgsql, prepared, watched) = tokio::join!(
             biased;
+            session.client.batch_execute(APPLY_SETTINGS),
             self.end_of_quarantine(session, &row),
             self.optional(session, Check::RoleLimit, ROLE_LIMIT, column(&row, "shows_roles")?),
             self.optional(session, Check::DatabaseLimit, DATABASE_LIMIT, column(&row, "shows_databases")?),
             self.optional(session, Check::Plpgsql, HAS_PLPGSQL, column(&row, "knows_plpgsql")?),
             session.prepare(),
             watch_client(session),
-            session.client.query_typed_one(DISABLE_TIMEOUTS, &[]),
         );
 
-        // This comes first, since a pooler can make the other statements fail.
-        let has_own_options = has_own_options.and_then(|row| row.try_get::<_, bool>(0));
-        if !has_own_options.map_err(from_postgres)? {
-            return Err(pooled("the options were repeated with SET"));
-        }
+        applied.map_err(from_postgres)?;
         session.quarantined_until = quarantined_until?;
 
         let server: i32 = column(&row, "max_connections")?;
@@ -348,7 +342,7 @@ fn check_server(version: i32, standby: bool, is_direct: bool) -> Result<(), Faul
     } else if is_direct {
         Ok(())
     } else {
-        Err(pooled("the options did not reach the server"))
+        Err(pooled("the session was started without them"))
     }
 }
 

@@ -1,6 +1,8 @@
 SELECT current_setting('server_version_num')::int4 AS version,
        pg_is_in_recovery() AS standby,
-       coalesce(current_setting('quorumlock.session', true), '') AS nonce,
+       -- A null resets the setting to the value with which this backend was started. No SET changes that
+       -- value, be it a pooler's or a login trigger's, and it outranks the defaults of a role or database.
+       coalesce(set_config('quorumlock.session', NULL, true), '') AS nonce,
        inet_client_addr() AS client_ip,
        inet_client_port() AS client_port,
        pg_backend_pid() AS pid,

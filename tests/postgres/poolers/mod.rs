@@ -1,4 +1,4 @@
-//! Poolers that pass the check of the nonce, because they repeat startup options with `SET`.
+//! Poolers whose sessions show our startup options, because they repeat them with `SET`.
 
 mod pgpool;
 mod stand_in;

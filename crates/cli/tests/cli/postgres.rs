@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::support::{
     JobOutput, Running, SOON, WAIT_LIMIT, bare, default_timeouts, on_urls, output, run, words,
 };
-use quorumlock_masters::{Database, Postgres};
+use quorumlock_masters::{Database, PgBouncer, Postgres};
 use rustix::process::Signal;
 
 fn on(database: &Database) -> Command {
@@ -313,16 +313,12 @@ fn forward(mut from: TcpStream, mut to: TcpStream) {
 }
 
 #[test]
-#[ignore = "needs postgres"]
-fn a_pooler_that_repeats_startup_options_is_refused() {
-    // The client's first query calls this function, which repeats an option as such a pooler does.
-    let function = "CREATE FUNCTION pg_control_system(OUT system_identifier bigint) LANGUAGE sql \
-                    AS 'SET client_min_messages = warning; SELECT 0::bigint'";
-    let database = Postgres::shared().database();
-    database.sql(function).unwrap();
+#[ignore = "needs postgres, pgbouncer"]
+fn a_pooler_is_refused() {
+    let ignores = [("ignore_startup_parameters", "options")];
+    let pooler = PgBouncer::try_start(Postgres::shared(), "transaction", &ignores).unwrap();
 
-    let options = "options=-csearch_path%3Dpublic%2Cpg_catalog";
-    let pooled = on_urls(&[format!("{}?{options}", database.url())]);
+    let pooled = on_urls(&[pooler.url()]);
     let said = output(pooled, run("job", &["true"]));
     let refusal = "behind a connection pooler (give the locks a direct URL";
     assert!(said.expect(2).err.contains(refusal), "{said:?}");
