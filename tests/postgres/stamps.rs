@@ -2,7 +2,7 @@
 
 use crate::checks::new_server;
 use crate::promotion::{connect_as, replace};
-use crate::standby::LOCKS;
+use crate::standby::{LOCKS, reaches};
 use crate::support::{completes, secs};
 use crate::{ms, signal};
 use futures_util::future::{join_all, try_join_all};
@@ -88,6 +88,50 @@ async fn logical_decoding_gets_no_message() {
     let read = "CHECKPOINT; SELECT data \
         FROM pg_logical_slot_get_changes('changes', NULL, NULL, 'skip-empty-xacts', '1')";
     assert_eq!(server.sql(read).unwrap(), "");
+}
+
+/// Stands in for PostgreSQL 19 under `wal_level=replica`, where the slot `changes` is the only one.
+/// The slot `observer` shows what was written before that existed.
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn messages_stop_when_a_slot_raises_the_effective_wal_level() {
+    let server = new_server("logical");
+    let as_version_19 = "ALTER FUNCTION current_setting(text, boolean) RENAME TO original; \
+        ALTER FUNCTION current_setting(text) RENAME TO unused; \
+        CREATE FUNCTION pg_catalog.current_setting(text, boolean = false) RETURNS text \
+        LANGUAGE sql AS $$ SELECT CASE \
+        WHEN $1 NOT IN ('wal_level', 'effective_wal_level') THEN original($1, $2) \
+        WHEN $1 = 'effective_wal_level' \
+        AND EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = 'changes') THEN 'logical' \
+        ELSE 'replica' END $$";
+    server.sql(as_version_19).unwrap();
+
+    let create = |slot: &str| {
+        let sql = format!("SELECT pg_create_logical_replication_slot('{slot}', 'test_decoding')");
+        server.sql(&sql).unwrap();
+    };
+    let read = |slot: &str| {
+        let sql = format!(
+            "CHECKPOINT; SELECT data \
+             FROM pg_logical_slot_get_changes('{slot}', NULL, NULL, 'skip-empty-xacts', '1')"
+        );
+        server.sql(&sql).unwrap()
+    };
+
+    create("observer");
+    let locks = connect_as("app", &server).await;
+    let guard = locks.lock("job").ttl(secs(6)).acquire().await.unwrap();
+    assert!(read("observer").contains("quorumlock"));
+
+    // The holder's next stamp comes from the session that is already open.
+    create("changes");
+    let has_stamped = format!(
+        "SELECT pg_snapshot_xmax(pg_current_snapshot()) > '{}'",
+        next_id(&server)
+    );
+    reaches(&server, &has_stamped, "t").await;
+    assert_eq!(read("changes"), "");
+    assert!(guard.is_held() && locks.take_notices().is_empty());
 }
 
 /// The heartbeats of the hung sessions come first, and one of them never gets its stamp confirmed.

@@ -13,6 +13,7 @@ SELECT current_setting('server_version_num')::int4 AS version,
        has_any_column_privilege('pg_catalog.pg_roles', 'SELECT') AS shows_roles,
        has_any_column_privilege('pg_catalog.pg_database', 'SELECT') AS shows_databases,
        to_regproc('pg_catalog.plpgsql_call_handler') IS NOT NULL AS knows_plpgsql,
+       -- Unlike the step from replica to logical, the one from minimal takes a restart in every version.
        current_setting('wal_level') <> 'minimal' AS allows_standbys,
        -- The upper half of the system identifier is the time of initdb.
        system_identifier >> 32 AS created_secs,

@@ -29,8 +29,11 @@ const OVERDUE: Duration = Duration::from_millis(200);
 /// A transaction that wrote nothing is flushed, and so streamed, only at the WAL writer's next round.
 /// The message makes the commit flush at once. It is left out where logical decoding would deliver it to
 /// consumers. `local` keeps locks available while a synchronous standby is away.
+///
+/// From PostgreSQL 19 on, the first logical slot raises `effective_wal_level` under open sessions, so each
+/// stamp reads it. A stamp has its transaction ID by then, and a new slot starts after such transactions.
 const FLUSHED: &str = "SELECT pg_current_xact_id(), set_config('synchronous_commit', 'local', true), \
-    CASE WHEN current_setting('wal_level') <> 'logical' \
+    CASE WHEN coalesce(current_setting('effective_wal_level', true), current_setting('wal_level')) <> 'logical' \
     THEN pg_logical_emit_message(true, 'quorumlock', '') END";
 
 const UNFLUSHED: &str = "SELECT pg_current_xact_id()";
