@@ -170,7 +170,7 @@ pub(crate) use retention::Retention;
 #[cfg(feature = "client")]
 pub(crate) use rival::{must_confirm, must_stay};
 #[cfg(feature = "client")]
-pub(crate) use room::{Capacity, KeyTable, Room};
+pub(crate) use room::{Capacity, Estimate, KeyLayout, KeyTable, Room, Sample, WRITES_AT_ONCE};
 #[cfg(feature = "client")]
 pub(crate) use silence::Silence;
 #[cfg(feature = "client")]

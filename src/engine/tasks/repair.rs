@@ -10,18 +10,20 @@
 //! 4. A repair covers every prefix, or fails. In Clusters, it covers one hash tag. If the list mixes
 //!    them with other masters, it vouches for this handle's prefix alone.
 //! 5. An operator's repair succeeds only if it has skipped nothing.
-//! 6. No copy fills a master (see `room.rs`).
+//! 6. No copy fills a master (see `room.rs`), and none begins if a sample shows that it would (`sample.rs`).
 //! 7. A record of another admission is replaced only after a check that this handle's is current.
 
 mod copy;
 mod jump;
 mod periods;
 mod room;
+mod sample;
 mod share;
 mod storage;
 mod transfer;
 mod unmarked;
 
+use self::sample::Records;
 use self::transfer::{Method, Transfer};
 use super::TaskContext;
 use super::admission::AdmissionDriver;
@@ -317,12 +319,8 @@ impl Repairs {
         engine.wait_until(Moment::MAX, done).await;
 
         let repair = async |master| {
-            let periods = self.repair_periods(master).await;
-            while !self
-                .repair(master, Initiator::Operator { accept_loss })
-                .await?
-            {}
-            periods
+            let outcome = self.restore(master, accept_loss).await;
+            self.advise_limit(master, outcome).await
         };
         let repaired = self.engine.on_each(all, repair).await;
         if all.len() == 1 || !repaired.iter().all(Answer::is_granted) {
@@ -336,6 +334,25 @@ impl Repairs {
             return shared;
         }
         self.share_floor().await
+    }
+
+    /// Gives `master` the periods and the counters that it has lost, if any.
+    async fn restore(&self, master: usize, accept_loss: bool) -> Result<(), Fault> {
+        // The periods come first, and must not take the room if the counters will then not fit.
+        if let Ok(Some(_)) = self.marker_after_loss(master) {
+            let source = self.source(master).await;
+            let records = match source.is_some_and(|source| source.is_intact()) {
+                true => Records::Periods,
+                false => Records::All,
+            };
+            let all = self.engine.core.all_masters();
+            self.check_room(master, all, records).await?;
+        }
+
+        let periods = self.repair_periods(master).await;
+        let initiator = Initiator::Operator { accept_loss };
+        while !self.repair(master, initiator).await? {}
+        periods
     }
 
     /// Whether a repair covers the lock `key`. A Cluster keeps other hash tags in other slots.

@@ -90,7 +90,7 @@ impl Repairs {
     }
 
     /// The marker of `master`, if that may have lost records. Fails unless it votes.
-    fn marker_after_loss(&self, master: usize) -> Result<Option<Marker>, Fault> {
+    pub(super) fn marker_after_loss(&self, master: usize) -> Result<Option<Marker>, Fault> {
         self.engine.links().check_voter(master, clock::now())?;
         let marker = self.admission.marker(master);
         Ok(marker.filter(Marker::follows_a_loss))

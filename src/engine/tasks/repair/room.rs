@@ -1,19 +1,18 @@
 //! The one way in which a repair writes what it copies: only as far as the target has room.
 //!
 //! [`Capacity::room_for`] decides that. A master without room is complete if it lacks nothing.
+//! Before the first write, `sample.rs` checks the copy as a whole.
 
 use super::Repairs;
 use crate::master::commands::parse;
-use crate::master::keyspace::{databases, key_table};
+use crate::master::keyspace::{KeyCounts, databases, key_table};
 use crate::master::restart::marker::{info, never_evicts, number};
 use crate::master::{Fault, FaultKind, Reason, Script, ask};
-use crate::quorum::{Capacity, Room};
-use redis::{Cmd, Value};
+use crate::quorum::{Capacity, KeyLayout, Room, WRITES_AT_ONCE};
+use redis::{Cmd, InfoDict, Value};
 
-/// The request takes memory too, so it is kept to about one page of a scan.
-const WRITES_AT_ONCE: usize = 512;
-/// So do pipelined reads, and a master that is short of room gets few at a time.
-const READS_AT_ONCE: usize = 32;
+/// Pipelined reads take memory, so a master that is short of room gets few at a time.
+pub(super) const READS_AT_ONCE: usize = 32;
 
 /// A number that only grows: a fencing counter, a floor or the record of a job.
 #[derive(Clone)]
@@ -68,18 +67,13 @@ impl Repairs {
         let room = capacity.room_for(records.len() as u64, name_bytes as u64);
         Ok(match room {
             Room::Enough => None,
-            Room::Short { needed } => Some(nearly_full(master, needed)),
+            Room::Short { raise_by } => Some(no_room(master, raise_by)),
             Room::Unknown => Some(unknown_room()),
         })
     }
 
-    async fn capacity(&self, master: usize) -> Result<Capacity, Fault> {
-        let section = async |name| {
-            let reply = self.engine.query(master, info(name)).await?;
-            Ok::<_, Fault>(parse::text(&reply).unwrap_or_default().to_owned())
-        };
-
-        let memory = section("memory").await?;
+    pub(super) async fn capacity(&self, master: usize) -> Result<Capacity, Fault> {
+        let memory = self.section(master, "memory").await?;
         let (limit, used) = match (number(&memory, "maxmemory"), number(&memory, "used_memory")) {
             (Some(0), _) => return Ok(Capacity::Unlimited),
             (Some(limit), Some(used)) => (limit, used),
@@ -89,15 +83,27 @@ impl Repairs {
             }
         };
 
-        let server = self.engine.endpoints[master].server();
-        let database = server.map_or(0, |server| server.info.redis_settings().db());
-        let counts = databases(&section("keyspace").await?).remove(&database);
+        let counts = self.key_counts(master).await?;
+        let server = self.section(master, "server").await?;
         Ok(Capacity::Limited {
             limit,
             used,
             keys: counts.and_then(|counts| counts.keys).unwrap_or(0),
-            table: key_table(&section("server").await?),
+            table: key_table(&server),
+            layout: key_layout(&server, &memory),
         })
+    }
+
+    /// The counts of the database that we use on `master`, unless that is empty.
+    pub(super) async fn key_counts(&self, master: usize) -> Result<Option<KeyCounts>, Fault> {
+        let server = self.engine.endpoints[master].server();
+        let database = server.map_or(0, |server| server.info.redis_settings().db());
+        Ok(databases(&self.section(master, "keyspace").await?).remove(&database))
+    }
+
+    async fn section(&self, master: usize, name: &str) -> Result<String, Fault> {
+        let reply = self.engine.query(master, info(name)).await?;
+        Ok(parse::text(&reply).unwrap_or_default().to_owned())
     }
 
     /// Those of `records` that are missing or lower on `master`.
@@ -136,13 +142,30 @@ fn raise(records: &[Record]) -> Cmd {
     cmd
 }
 
-fn nearly_full(master: usize, needed: u64) -> Fault {
-    // The copy may take that room, and its next page needs as much again.
-    let megabytes = needed.div_ceil(1_000_000) * 2;
+/// The layout of a server with these sections of `INFO`.
+fn key_layout(server: &str, memory: &str) -> KeyLayout {
+    let server = InfoDict::new(server);
+    let is_at_least = |name, oldest: [u32; 2]| {
+        let version: String = server.get(name).unwrap_or_default();
+        version.split('.').flat_map(str::parse::<u32>).ge(oldest)
+    };
+    if is_at_least("valkey_version", [8, 0]) || is_at_least("redis_version", [8, 2]) {
+        return KeyLayout::Embedded;
+    }
+
+    let policy: Option<String> = InfoDict::new(memory).get("maxmemory_policy");
+    let tracks_use = policy.is_some_and(|name| name.ends_with("lru") || name.ends_with("lfu"));
+    KeyLayout::Separate {
+        shares_integers: !tracks_use,
+    }
+}
+
+pub(super) fn no_room(master: usize, raise_by: u64) -> Fault {
     let detail = format!(
         "it lacks records, and has no room for them; raise the maxmemory of master {} by at least \
-         {megabytes} MB",
-        master + 1
+         {} MB, on a host with that much memory to spare, and repair again",
+        master + 1,
+        raise_by.div_ceil(1_000_000)
     );
     Fault::with_detail(FaultKind::OutOfMemory, detail)
 }

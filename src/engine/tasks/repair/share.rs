@@ -4,6 +4,7 @@
 //! no record shows that. This only raises values, and makes no master intact or a witness.
 
 use super::copy::Copier;
+use super::sample::Records;
 use super::{Repairs, changed};
 use crate::answer::Answer;
 use crate::master::Fault;
@@ -16,13 +17,19 @@ impl Repairs {
     /// two copies count on the same room.
     pub(super) async fn share(&self, sources: Members) -> Vec<Answer> {
         let copy_to = async |target| {
-            for source in sources.iter().filter(|source| *source != target) {
-                self.copy_all(source, target).await?;
-            }
-            Ok(())
+            let outcome = self.share_with(target, sources).await;
+            self.advise_limit(target, outcome).await
         };
         let all = self.engine.core.all_masters();
         self.engine.on_each(all, copy_to).await
+    }
+
+    async fn share_with(&self, target: usize, sources: Members) -> Result<(), Fault> {
+        self.check_room(target, sources, Records::All).await?;
+        for source in sources.iter().filter(|source| *source != target) {
+            self.copy_all(source, target).await?;
+        }
+        Ok(())
     }
 
     async fn copy_all(&self, source: usize, target: usize) -> Result<(), Fault> {

@@ -2,10 +2,11 @@
 
 use super::copy::Copier;
 use super::jump::Jump;
+use super::sample::Records;
 use super::{Repairs, Source, highest_floor};
 use crate::master::restart::repair::{self, Repaired};
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{Fence, RepairStep};
+use crate::quorum::{CopyStage, Fence, RepairStep};
 use std::sync::Arc;
 
 #[derive(Clone, Copy)]
@@ -48,6 +49,10 @@ impl Transfer<'_> {
         // The record may hold the progress of another client, which this one continues.
         let (_, mut record) = repairs.swap_record(target, &[]).await?;
         let mut stages = repair::decode(&record, admission, &ids);
+        if Repaired::parse(&record, admission).is_none() {
+            self.check_room(&stages, needed).await?;
+        }
+
         let repaired = loop {
             if let Some(repaired) = Repaired::parse(&record, admission) {
                 break repaired;
@@ -94,6 +99,18 @@ impl Transfer<'_> {
         }
         repairs.set_complete(target, admission, repaired);
         Ok(repairs.admission.admission(target).as_ref() == Some(admission))
+    }
+
+    /// Fails if a copy is due, and the target is too small for the counters that it still lacks.
+    async fn check_room(&self, stages: &[Option<CopyStage>], needed: usize) -> Result<(), Fault> {
+        let RepairStep::Copy(..) = RepairStep::next(stages, needed) else {
+            return Ok(());
+        };
+
+        let sources = (0..stages.len()).filter(|master| stages[*master].is_some());
+        self.repairs
+            .check_room(self.target, sources.collect(), Records::Counters)
+            .await
     }
 
     /// The clock floor that the target's record gets (invariant 3 of the parent module).

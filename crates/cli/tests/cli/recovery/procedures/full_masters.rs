@@ -9,7 +9,7 @@ use crate::recovery::{JUMPED, Outcome, tell};
 /// The value of every counter that [`add_counters`] writes.
 const LAST_TOKEN: u64 = 7;
 
-fn info(server: &Server, field: &str) -> Option<String> {
+pub(super) fn info(server: &Server, field: &str) -> Option<String> {
     let info = server.command(&["INFO", "everything"]).unwrap().text();
     let mut lines = info.lines();
     let value = lines.find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));

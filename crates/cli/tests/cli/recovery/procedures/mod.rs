@@ -8,6 +8,7 @@ mod incomplete_repairs;
 mod list;
 mod second_team;
 mod shared_records;
+mod small_masters;
 mod workload;
 
 use std::fs;
