@@ -331,6 +331,11 @@ impl Waiting {
         self.no_hint = self.hint.is_none();
     }
 
+    #[cfg(feature = "client")]
+    pub(crate) fn has_hint(&self) -> bool {
+        self.hint.is_some()
+    }
+
     /// Records the current holder, as a hash of its token.
     ///
     /// If the holder changed without a notification, the waiter falls back to polling.
