@@ -144,8 +144,8 @@ fn case_27_fifty_waiters_of_one_process_try_as_often_as_one() {
     });
 }
 
-/// Fifty handles load a master with less than fifty commands a second, apart from renewing their
-/// places in the queue every 0.9 s.
+/// Each of fifty handles tries once in a few seconds. A try is five commands: `SUBSCRIBE`, `SET`, the
+/// readings of the marker and the policy, and `UNSUBSCRIBE`.
 #[test]
 #[ignore = "slow"]
 fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
@@ -171,7 +171,7 @@ fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
         let watch = Stopwatch::start();
         let before: Vec<_> = prompt
             .iter()
-            .map(|server| (renewals(server), all_calls(server)))
+            .map(|server| (renewals(server), all_calls(server), calls(server, "set")))
             .collect();
         tokio::time::sleep(Duration::from_secs(SECONDS)).await;
         for (server, before) in prompt.iter().zip(before) {
@@ -180,9 +180,14 @@ fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
                 u128::from(renewed) <= 50 * (watch.elapsed().as_millis() / 900 + 2),
                 "{renewed} renewals"
             );
+            let tries = calls(server, "set") - before.2;
+            let elapsed = watch.elapsed().as_secs();
+            assert!(tries < 25 * elapsed, "{tries} tries in {elapsed} s");
+
+            // The rest are the holder's checks, and each handle's polls and reads of the holder's TTL.
             assert!(
-                commands < 50 * SECONDS + 5 * renewed,
-                "{commands} with {renewed} renewals in {SECONDS} s"
+                commands < 5 * (tries + renewed) + 25 * elapsed,
+                "{commands} with {tries} tries and {renewed} renewals in {elapsed} s"
             );
             assert!(commands > 2 * SECONDS, "nobody waits: {commands}");
         }
