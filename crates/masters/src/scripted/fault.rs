@@ -40,7 +40,7 @@ impl Fault {
 pub struct FaultRule {
     /// In upper case; `None` matches every command.
     command: Option<String>,
-    containing: Option<Vec<u8>>,
+    containing: Vec<Vec<u8>>,
     times: u64,
     pub(super) after_effect: bool,
     pub(super) fault: Fault,
@@ -62,7 +62,7 @@ impl FaultRule {
     pub fn any(fault: Fault) -> Self {
         Self {
             command: None,
-            containing: None,
+            containing: Vec::new(),
             times: u64::MAX,
             after_effect: false,
             fault,
@@ -70,10 +70,10 @@ impl FaultRule {
         }
     }
 
-    /// Matches only if an argument, such as a script's text, contains these bytes.
+    /// Matches only if an argument, such as a script's text, contains these bytes. Each call adds a condition.
     #[must_use]
     pub fn containing(mut self, bytes: impl AsRef<[u8]>) -> Self {
-        self.containing = Some(bytes.as_ref().to_vec());
+        self.containing.push(bytes.as_ref().to_vec());
         self
     }
 

@@ -52,6 +52,11 @@ impl Identity {
         }
     }
 
+    pub(super) fn remove_info(&mut self, field: &str) {
+        let start = format!("{field}:");
+        self.info.retain(|line| !line.starts_with(&start));
+    }
+
     pub(super) fn handle(&self, request: &Request) -> Handling {
         let args = &request.args;
         let arg = |index| args.get(index).map(Vec::as_slice).unwrap_or_default();

@@ -115,6 +115,11 @@ impl ScriptedMaster {
         lock(&self.script).identity.set_info(field, value);
     }
 
+    /// Leaves a field out of INFO.
+    pub fn remove_info(&self, field: &str) {
+        lock(&self.script).identity.remove_info(field);
+    }
+
     /// The server behind it. Commands to that bypass the rules and the log.
     #[must_use]
     pub fn server(&self) -> &Server {
