@@ -16,7 +16,7 @@ pub use crate::master::{Reason, Text, keyspace, layout};
 pub use crate::postgres::front_ends::*;
 #[cfg(feature = "postgres")]
 pub use crate::postgres::listing::{ListedLock, Listing, list_locks};
-pub use crate::quorum::eviction::Eviction;
+pub use crate::quorum::eviction::{Eviction, MemoryPolicy};
 pub use crate::telemetry::{categories_warning, samples};
 
 /// Makes a handle ignore the ledger. That is for one that takes no locks, or whose locks other code may

@@ -134,6 +134,10 @@ impl Driver {
             }
         };
 
+        if !requests.is_empty() && self.client().handle_use(now) {
+            self.tasks.handle_end_of_idleness();
+        }
+
         let mut requests = requests.drain(..);
         // After a panic, continue with the next request.
         while requests.len() > 0 {

@@ -246,7 +246,8 @@ impl Builder {
     }
 
     /// Whether fencing tokens jump to the clock, about 1.8 × 10^15, when too few masters are sure
-    /// of their counters. They do unless the variable `QUORUMLOCK_FENCE_JUMP` is `off`.
+    /// of their counters, or start there under [`Restarts::Off`]. They do unless the variable
+    /// `QUORUMLOCK_FENCE_JUMP` is `off`.
     ///
     /// Without the jump, tokens stay small but [may repeat](crate::Guard::fence_may_repeat) after
     /// such a loss. Switch it off in every client: a jump by any of them holds for all, for ever.

@@ -34,14 +34,14 @@ pub(crate) use memory::{Front, Snapshot, Stream, script_name};
 pub(crate) use memory::{Memory, Route};
 pub use net::address::MasterAddress;
 use net::address::same_address;
-pub(crate) use net::connect::{Connected, Extras, probe_delete_command};
+pub(crate) use net::connect::{Connected, Extras, Identity, probe_delete_command, send_all};
 pub(crate) use net::endpoint::Endpoint;
 pub(crate) use net::subscriber::{Push, Subscriber};
 pub(crate) use quoted::Quoted;
 pub use quoted::Text;
 pub use restart::cause::QuarantineCause;
 pub(crate) use restart::check::{AdmissionCheck, Erased, MarkerCheck};
-pub(crate) use restart::evicted::EvictionWatch;
+pub(crate) use restart::evicted::{EvictionReading, EvictionWatch};
 pub(crate) use restart::marker::{ServerReport, own_time, server_time, swap, swapped, time_or_own};
 #[cfg(any(test, fuzzing))]
 pub(crate) use {net::connect::field as info_field, net::subscriber::parse_push};

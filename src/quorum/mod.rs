@@ -146,7 +146,7 @@ pub(crate) use admission::{GroupEvidence, Process, TtlEvidence, UPTIME_ERROR};
 #[cfg(feature = "client")]
 pub(crate) use catch_up::CatchUp;
 #[cfg(feature = "client")]
-pub(crate) use eviction::Eviction;
+pub(crate) use eviction::{Eviction, MemoryPolicy};
 #[cfg(feature = "client")]
 pub(crate) use fence::jump::{
     clock_floor, has_clock_gone_back, is_ahead_of_clock, precise_clock_floor,

@@ -22,7 +22,7 @@ impl Retention {
     /// The state after a further report of the same process, with its `maxmemory_policy` and its
     /// `evicted_keys`. Neither a new policy nor a reset of the statistics brings a key back.
     pub(crate) fn after(self, policy: Option<&str>, evicted_keys: Option<u64>) -> Self {
-        let evicts_any_key = Eviction::of(policy, None) == Eviction::AllKeys;
+        let evicts_any_key = Eviction::of(policy) == Eviction::AllKeys;
         let has_evicted = evicted_keys != Some(0);
 
         match self {

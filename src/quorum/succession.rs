@@ -3,6 +3,8 @@
 //! A failover behind a plain URL moves the name to a promoted replica. If the old primary stays up,
 //! its clients would keep their locks there for ever. All that it shows is the loss of a replica.
 //! That is harmless as a rule, so it only makes the client resolve the name again.
+//!
+//! An idle client does not count. Its next grant waits for a count, and for the search that may follow.
 
 use std::time::Duration;
 
@@ -19,19 +21,32 @@ pub(crate) struct ReplicaCount {
     pub(crate) current: usize,
     /// It has a replication backlog, which outlasts its last replica.
     pub(crate) has_backlog: bool,
+    /// Changes whenever a replica connects, and when a backlog begins or ends.
+    pub(crate) fingerprint: u64,
 }
 
 /// One connection's memory of the replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Succession {
     most: usize,
+    latest: ReplicaCount,
 }
 
 impl Succession {
-    /// Returns whether a replica is missing, and so may have been promoted.
-    pub(crate) fn handle_count(&mut self, count: ReplicaCount) -> bool {
+    /// Returns whether a replica may have been promoted. If the client `was_idle`, one may have come and
+    /// gone unseen, and only the same `count` as before rules that out.
+    pub(crate) fn calls_for_search(&mut self, count: Option<ReplicaCount>, was_idle: bool) -> bool {
+        let Some(count) = count else {
+            return was_idle;
+        };
+        let earlier = std::mem::replace(&mut self.latest, count);
+
         self.most = self.most.max(count.current).max(count.has_backlog.into());
-        count.current < self.most
+        count.current < self.most || was_idle && count != earlier
+    }
+
+    pub(crate) fn has_seen_replica(&self) -> bool {
+        self.most > 0
     }
 
     /// The time until the next count.
@@ -58,12 +73,35 @@ mod tests {
         ] {
             let mut succession = Succession::default();
             let searches = counts.map(|(current, has_backlog)| {
-                succession.handle_count(ReplicaCount {
+                let count = ReplicaCount {
                     current,
                     has_backlog,
-                })
+                    fingerprint: 0,
+                };
+                succession.calls_for_search(Some(count), false)
             });
             assert_eq!(searches, expected, "{counts:?}");
+        }
+    }
+
+    #[test]
+    fn after_idleness_only_the_same_replicas_spare_the_search() {
+        let one_at = |fingerprint| {
+            Some(ReplicaCount {
+                current: 1,
+                has_backlog: true,
+                fingerprint,
+            })
+        };
+
+        for (count, expected) in [(one_at(1), false), (one_at(2), true), (None, true)] {
+            let mut succession = Succession::default();
+            succession.calls_for_search(one_at(1), false);
+            assert_eq!(
+                succession.calls_for_search(count, true),
+                expected,
+                "{count:?}"
+            );
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct History {
     pub(super) queued: Vec<Queued>,
     /// When clients sent requests that read or change a marker. Also filled in at the end.
     pub(super) admissions: Vec<Millis>,
-    /// When each ledger was created that can be evicted, by its master and its ID.
+    /// When each ledger was created, by its master and its ID.
     pub(super) ledgers: BTreeMap<(usize, String), Millis>,
     /// When each later primary of the group took over.
     pub(super) primaries: Vec<(Millis, usize)>,

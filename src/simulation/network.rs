@@ -35,7 +35,7 @@ pub(super) struct Network {
     pub(super) queued: Mutex<Vec<Queued>>,
     pub(super) markers: Arc<Mutex<Vec<MarkerChange>>>,
     pub(super) presence: Arc<Mutex<Log>>,
-    can_evict_ledgers: bool,
+    has_ledgers: bool,
 }
 
 /// When a server first replied with this marker in its store.
@@ -80,7 +80,7 @@ pub(super) struct Path {
 }
 
 impl Network {
-    pub(super) fn new(faults: Arc<Faults>, can_evict_ledgers: bool) -> Arc<Self> {
+    pub(super) fn new(faults: Arc<Faults>, has_ledgers: bool) -> Arc<Self> {
         Arc::new(Self {
             faults,
             connections: Mutex::default(),
@@ -90,7 +90,7 @@ impl Network {
             queued: Mutex::default(),
             markers: Arc::default(),
             presence: Arc::default(),
-            can_evict_ledgers,
+            has_ledgers,
         })
     }
 
@@ -149,7 +149,7 @@ impl Path {
             changes.push(MarkerChange { at, server, marker });
             lock(&self.network.presence).handle_marker(server, self.client, marker);
         }
-        if self.network.can_evict_ledgers {
+        if self.network.has_ledgers {
             lock(&self.network.presence).note_ledger(server, &self.server, self.client);
         }
     }

@@ -374,6 +374,11 @@ impl Plan {
             && (0..self.masters).any(is_sick)
     }
 
+    /// Clients that cannot read the policy keep the ledger, but hold no roll call for it.
+    pub(super) fn has_ledger_roll_calls(&self) -> bool {
+        self.eviction.is_some() && self.info
+    }
+
     fn has_steady_clients(&self) -> bool {
         let persists = |client: &Client| !client.cancels && client.lifetime == FOREVER;
         self.procedure.is_none()

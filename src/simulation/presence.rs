@@ -1,6 +1,7 @@
 //! What the network records for the checks of presence: the clients' sockets, and each roll call.
 
 use super::faults::{ROLL, steps};
+use super::group::TAG;
 use super::plan::{FOREVER, Millis, Step};
 use super::time::now;
 use crate::master::commands::ledger::{ENDED, SINCE};
@@ -87,10 +88,13 @@ impl Log {
         }
     }
 
-    /// Follows the roll calls of a ledger that can be evicted, when `server` replies to `client`.
+    /// Follows the roll calls of a ledger, when `server` replies to `client`.
     pub(super) fn note_ledger(&mut self, index: usize, server: &Memory, client: usize) {
         let field = |name: &str| {
-            let id = server.listed(LEDGER_KEY.as_bytes(), name.as_bytes())?;
+            // In a Cluster, its key has the hash tag.
+            let read =
+                |tag| server.listed(format!("{LEDGER_KEY}{tag}").as_bytes(), name.as_bytes());
+            let id = ["", TAG].into_iter().find_map(read)?;
             id.parse().ok().map(Subject::Ledger)
         };
         let (current, ended) = (field(SINCE), field(ENDED));

@@ -188,7 +188,11 @@ fn print_traces() {
 }
 
 pub(super) fn trace(plan: &Plan) -> String {
-    let report = world::run(plan, true);
+    describe(plan, &world::run(plan, true))
+}
+
+/// The plan, and the traffic of a run that has kept it.
+pub(super) fn describe(plan: &Plan, report: &world::Report) -> String {
     let mut text = format!("{}\n", plan.to_source());
     for segment in &report.traffic {
         let Segment {

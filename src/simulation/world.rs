@@ -153,7 +153,7 @@ impl<'a> World<'a> {
         }
         Self {
             plan,
-            network: Network::new(Arc::clone(&faults), plan.eviction == Some("allkeys-lru")),
+            network: Network::new(Arc::clone(&faults), plan.has_ledger_roll_calls()),
             group: plan.group.map(|group| Group::new(group, &faults, &servers)),
             servers,
             faults,

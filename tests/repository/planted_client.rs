@@ -15,7 +15,11 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A quarantined master votes.
     ("Holders", "end > now", "false"),
     // A master that can evict keeps no ledger.
-    ("Backing", "eviction == Eviction::Never", "true"),
+    (
+        "Backing",
+        "eviction == Eviction::Never && !identity.may_be_proxy",
+        "true",
+    ),
     // A master votes although its ledger is new.
     (
         "Holders",
@@ -143,7 +147,10 @@ const PINNED: &[(&str, &str)] = &[
 ];
 
 /// The bugs that show only on masters that evict, which have a search of their own.
-const ON_EVICTING_MASTERS: &[&str] = &["eviction == Eviction::Never", "votes_from < complete_at"];
+const ON_EVICTING_MASTERS: &[&str] = &[
+    "eviction == Eviction::Never && !identity.may_be_proxy",
+    "by_marker.after_ledger(self.view(master), now)",
+];
 
 /// The file that has `expression`, if it occurs exactly once.
 fn file_of(expression: &str) -> Option<String> {

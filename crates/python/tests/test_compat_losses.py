@@ -192,11 +192,25 @@ def test_lock_that_no_ledger_lists_gets_no_ttl(has_ledger, caplog):
     assert caplog.text.count("never expires") == (not has_ledger)
 
 
-@pytest.mark.parametrize(
-    ("limit", "policy"), [("0", "volatile-lru"), ("8mb", "noeviction"), ("8mb", "allkeys-lru")]
-)
-def test_watchdog_keeps_its_ttl_where_that_adds_no_risk(limit, policy, caplog):
-    with servers.master("--maxmemory", limit, "--maxmemory-policy", policy) as server:
+@pytest.mark.parametrize("policy", ["volatile-lru", "noeviction"])
+def test_lock_without_a_timeout_survives_a_new_limit_or_policy(policy, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "3s")
+    with servers.master("--maxmemory-policy", policy) as server:
+        with compat.Redis.from_url(server.url) as client:
+            lock = client.lock("k")
+            assert lock.acquire()
+            client.config_set("maxmemory-policy", "volatile-lru")
+            servers.wait_until(lambda: client.ttl("k") == -1)
+
+            evict(client)
+            assert lock.owned() and not is_granted(client, timeout=30)
+            lock.release()
+            assert not heartbeats(client)
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_watchdog_keeps_its_ttl_where_that_adds_no_risk(policy, caplog):
+    with servers.master("--maxmemory", "8mb", "--maxmemory-policy", policy) as server:
         with compat.Redis.from_url(server.url) as client:
             lock = client.lock("k")
             assert lock.acquire() and client.ttl("k") > 0

@@ -7,7 +7,7 @@
 //! 2. The *admission check*: a read of the restart marker and the replication ID, which reveals a
 //!    flush or a failover on an open connection (R25). In a group, recorded links must have stayed.
 //!
-//! A reading of evictions comes last, if the batch has read counters or records of periods.
+//! A reading of evictions comes last, if the batch has a grant, or has read counters or records of periods.
 //!
 //! `WAIT` returns with the fastest links, which may be too new to prove anything. The reply is then
 //! [held](Request::held), and the request joins the next batch only for its checks.
@@ -20,10 +20,10 @@ use crate::master::commands::ledger::{self, Action};
 use crate::master::commands::parse::{self, Acquired, into_result};
 use crate::master::commands::{entry, holder};
 use crate::master::{
-    AdmissionCheck, Confirmation, DeleteCommand, EvictionWatch, Fault, Key, NotifyMode, Survey,
+    AdmissionCheck, Confirmation, DeleteCommand, EvictionReading, Fault, Key, NotifyMode, Survey,
     merge,
 };
-use crate::quorum::{Channel, Deletion, Extension, Moment, Raised, RivalVerdict};
+use crate::quorum::{Channel, Deletion, Extension, Fence, Moment, Raised, RivalVerdict};
 use futures_channel::mpsc::UnboundedSender;
 use redis::{Cmd, Pipeline, Value};
 use std::sync::Arc;
@@ -46,6 +46,8 @@ pub(crate) enum Command {
         /// Set if the attempt is fenced, and the connection may access the floors of bounded fencing
         /// storage (see `master::counters`).
         floored: Option<Box<Floored>>,
+        /// The value of a missing counter, if that is not zero.
+        start: Option<Fence>,
     },
     /// Sets the keys on a master that lacks them, without a vote. A writer's mark is set with this
     /// command too.
@@ -267,8 +269,15 @@ impl Request {
             (check, other) => check.is_none() && other.is_none(),
         };
         let same_arguments = match (&self.command, &other.command) {
-            (Acquire { ttl_ms, .. }, Acquire { ttl_ms: other, .. })
-            | (Recreate { ttl_ms, .. }, Recreate { ttl_ms: other, .. })
+            (
+                Acquire { ttl_ms, start, .. },
+                Acquire {
+                    ttl_ms: other_ttl,
+                    start: other,
+                    ..
+                },
+            ) => (ttl_ms, start) == (other_ttl, other),
+            (Recreate { ttl_ms, .. }, Recreate { ttl_ms: other, .. })
             | (Extend { ttl_ms, .. }, Extend { ttl_ms: other, .. }) => ttl_ms == other,
             (Delete { notify, .. }, Delete { notify: other, .. }) => notify == other,
             (Unlist { ledger, .. }, Unlist { ledger: other, .. }) => ledger == other,
@@ -318,7 +327,7 @@ impl Request {
     }
 
     /// Whether `reply` is a denial, which counts even if the admission check fails.
-    fn is_denied(&self, reply: &Result<Value, Fault>) -> bool {
+    pub(super) fn is_denied(&self, reply: &Result<Value, Fault>) -> bool {
         matches!(
             self.parse(reply.clone()),
             Reply::Acquired(Ok(Acquired::Denied { .. }))
@@ -400,10 +409,19 @@ impl Request {
 
     fn encode_call(&self, server: DeleteCommand, ledger: Option<&[u8]>, out: &mut Vec<Cmd>) {
         let cmd = match &self.command {
-            Command::Acquire { claim, ttl_ms, .. } => match self.floored() {
-                Some(floored) => acquire_floored(&claim.keys, &claim.token, *ttl_ms, floored),
-                None => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
-            },
+            Command::Acquire {
+                claim,
+                ttl_ms,
+                start,
+                ..
+            } => {
+                let mut cmd = match self.floored() {
+                    Some(floored) => acquire_floored(&claim.keys, &claim.token, *ttl_ms, floored),
+                    None => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
+                };
+                cmd.arg(start.map(Fence::number));
+                cmd
+            }
             Command::Recreate { claim, ttl_ms } => {
                 claim.primitive.recreate(&claim.keys, &claim.token, *ttl_ms)
             }
@@ -459,8 +477,8 @@ pub(crate) struct Encoded {
     pub(crate) pipeline: Pipeline,
     layout: Vec<Segment>,
     pub(super) confirmation: Option<Confirmation>,
-    /// Whether it ends with the commands of an [`EvictionWatch`].
-    pub(super) reads_evictions: bool,
+    /// The reading with which it ends.
+    pub(super) eviction_reading: Option<EvictionReading>,
 }
 
 enum Segment {
@@ -518,18 +536,19 @@ impl Encoded {
             pipeline.add_command(cmd);
         }
 
-        let reads_evictions = reads_evictions(requests, link, now);
-        if reads_evictions {
-            for cmd in EvictionWatch::commands() {
-                pipeline.add_command(cmd);
-            }
+        let eviction_reading = eviction_reading(requests, link, now);
+        for cmd in eviction_reading
+            .into_iter()
+            .flat_map(EvictionReading::commands)
+        {
+            pipeline.add_command(cmd);
         }
 
         Self {
             pipeline,
             layout,
             confirmation,
-            reads_evictions,
+            eviction_reading,
         }
     }
 
@@ -617,14 +636,21 @@ impl Encoded {
     }
 }
 
-/// Whether a batch of `requests` that `link` sends `now` must end with a reading of evictions.
-pub(super) fn reads_evictions(requests: &[Request], link: &Link, now: Moment) -> bool {
-    let needs_reading = |request: &Request| match &request.command {
-        Command::Checked(..) => true,
-        Command::Acquire { claim, .. } => claim.primitive.is_fenced() && link.evictions.is_due(now),
-        _ => false,
+/// The reading that must end a batch of `requests` that `link` sends `now`.
+pub(super) fn eviction_reading(
+    requests: &[Request],
+    link: &Link,
+    now: Moment,
+) -> Option<EvictionReading> {
+    let plain = link.is_policy_due(now).then_some(EvictionReading::Policy);
+    let fenced = link.evictions.due(true, now).max(plain);
+    let needed = |request: &Request| match &request.command {
+        Command::Checked(..) => link.evictions.can_read().then_some(EvictionReading::Full),
+        Command::Acquire { claim, .. } if claim.primitive.is_fenced() => fenced,
+        Command::Acquire { .. } | Command::Extend { .. } => plain,
+        _ => None,
     };
-    link.evictions.can_read() && requests.iter().any(needs_reading)
+    requests.iter().filter_map(needed).max()
 }
 
 /// The confirmation that ends a batch, if its master and any of its requests need one. Its timeout

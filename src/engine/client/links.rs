@@ -76,12 +76,16 @@ impl Links {
     }
 
     fn is_admitted(&self, link: &Link, now: Moment) -> bool {
-        self.voters[link.index].is_admitted(now) && link.ledger.refusal().is_none()
+        self.voters[link.index].is_admitted(now)
+            && link.ledger.refusal().is_none()
+            && !link.is_in_doubt()
     }
 
     /// Whether no master is still on its first try to connect or to be admitted.
     pub(crate) fn is_settled(&self) -> bool {
-        self.admission_idle && !self.iter().any(Link::is_connecting)
+        let is_pending =
+            |link: &Link| link.is_connecting() || link.is_responsive() && link.is_in_doubt();
+        self.admission_idle && !self.iter().any(is_pending)
     }
 
     /// Whether a master is about to be admitted. Each ends its own roll call, a little after another's.
@@ -91,7 +95,8 @@ impl Links {
 
     /// Whether a quorum is connected, or all masters have been tried.
     pub(crate) fn is_reachable(&self) -> bool {
-        self.is_settled() || self.matching(Link::is_up).len() >= self.quorum
+        let is_current = |link: &Link| link.is_up() && !link.doubts.successor;
+        self.is_settled() || self.matching(is_current).len() >= self.quorum
     }
 
     /// Whether a quorum may vote, or all masters have been tried.
@@ -111,6 +116,12 @@ impl Links {
     /// Returns why `master` cannot vote now, if so.
     pub(crate) fn check_voter(&self, master: usize, now: Moment) -> Result<(), Fault> {
         self[master].check(Replay::Never)?;
+        if self[master].is_in_doubt() {
+            return Err(match self[master].is_responsive() {
+                true => Fault::pending_admission(),
+                false => Fault::new(FaultKind::Timeout),
+            });
+        }
         if let Some(refusal) = self[master].ledger.refusal() {
             return Err(refusal.clone());
         }
@@ -129,12 +140,13 @@ impl Links {
     /// Whether admission is still at work, and has found nothing against `master` so far.
     pub(super) fn is_being_admitted(&self, master: usize) -> bool {
         let voter = &self.voters[master];
-        !self.admission_idle
-            && voter.fault.is_none()
-            && matches!(
-                voter.verdict,
-                Verdict::Away | Verdict::Undecided { until: None }
-            )
+        self[master].is_in_doubt()
+            || !self.admission_idle
+                && voter.fault.is_none()
+                && matches!(
+                    voter.verdict,
+                    Verdict::Away | Verdict::Undecided { until: None }
+                )
     }
 
     /// What is known of a master that has not answered a request: that it cannot vote, that it has

@@ -28,7 +28,7 @@ mod watchdog;
 pub(super) use acquire::Counters;
 pub(super) use batch::{Command, Encoded, Replay, ReplyTo, Responder};
 pub(super) use extend::Denial;
-pub(super) use link::{Link, Status};
+pub(super) use link::{Doubts, Link, Status};
 pub(super) use links::Links;
 pub(super) use presence::{Attendant, Stay};
 pub(super) use voter::Voter;
@@ -39,8 +39,7 @@ use crate::engine::shared::{
 };
 use crate::master::NotifyMode;
 use crate::quorum::{
-    Eviction, HOLD_CHECK, Linger, MIN_TIMEOUT, Members, Moment, QuorumConfig, RollCallClock,
-    RttEstimator,
+    HOLD_CHECK, Linger, MIN_TIMEOUT, Members, Moment, QuorumConfig, RollCallClock, RttEstimator,
 };
 use crate::telemetry::Telemetry;
 use gate::{Gate, Work};
@@ -68,6 +67,10 @@ const TURNS_PER_EXTENSION: u32 = 20;
 /// The most that one turn counts for, since a pause of the process looks like a slow turn too.
 const MAX_LAG: Duration = Duration::from_millis(250);
 
+/// A handle without locks stops polling its masters this long after its latest request. Each command
+/// costs money on a metered service, and keeps a sleeping host awake.
+const IDLE_AFTER: Duration = Duration::from_secs(30);
+
 /// What the client needs from the background tasks.
 pub(super) enum Event {
     /// This master's restart marker has changed, and must be read again.
@@ -88,6 +91,8 @@ pub(crate) struct Client {
     operations: Operations,
     /// When the request of the latest attempt began.
     latest_request: Moment,
+    /// When a caller has last asked for anything.
+    used_at: Moment,
     cx: Context,
 }
 
@@ -124,6 +129,7 @@ impl Client {
             roll_calls: RollCalls::new(settings),
             operations: Operations::default(),
             latest_request: Moment::MAX,
+            used_at: now,
             cx: Context {
                 settings: Arc::clone(settings),
                 advisory: Arc::clone(advisory),
@@ -144,6 +150,10 @@ impl Client {
 
     pub(super) fn links(&self) -> &Links {
         &self.cx.links
+    }
+
+    pub(super) fn roll_call_clock(&self) -> RollCallClock {
+        self.roll_calls.timer
     }
 
     pub(super) fn holds(&self) -> &Holds {
@@ -187,6 +197,24 @@ impl Client {
         }
     }
 
+    /// Whether the handle has no reason to poll its masters. A waiter keeps making requests.
+    pub(super) fn is_idle(&self, now: Moment) -> bool {
+        now.since(self.used_at) >= IDLE_AFTER && self.cx.holds.iter(now).next().is_none()
+    }
+
+    /// A caller asks for something. Returns whether the handle was idle.
+    pub(super) fn handle_use(&mut self, now: Moment) -> bool {
+        let was_idle = self.is_idle(now);
+        self.used_at = now;
+        if was_idle {
+            self.cx
+                .links
+                .iter_mut()
+                .for_each(Link::handle_end_of_idleness);
+        }
+        was_idle
+    }
+
     /// Attempts and manual extensions start once a quorum is connected and has capacity.
     pub(super) fn handle_request(&mut self, request: Request, now: Moment) {
         match request {
@@ -215,7 +243,7 @@ impl Client {
             Request::Trace(until) => self.cx.leave_trace(until, now),
             Request::Wake => {}
             // Its key has probably been deleted, and an evicted marker would make that look like a loss.
-            Request::Retain(_) if self.cx.links[0].eviction == Eviction::AllKeys => {}
+            Request::Retain(_) if self.cx.links[0].policy.can_evict_any_key() => {}
             Request::Retain(lock) => self.cx.holds.retain(lock, now),
             Request::Mark(claim, ttl_ms) => {
                 for link in self.cx.links.iter_mut() {

@@ -100,8 +100,10 @@ fn is_expected(links: &Links, settings: &Settings, now: Moment) -> bool {
         return false;
     }
 
-    let lacks_ledger =
-        |link: &Link| link.erased == Some(Erased::Ledger) && links.is_being_admitted(link.index);
+    let lacks_ledger = |link: &Link| {
+        (link.doubts.ledger || link.erased == Some(Erased::Ledger))
+            && links.is_being_admitted(link.index)
+    };
     if links.iter().any(lacks_ledger) {
         return true;
     }

@@ -184,6 +184,7 @@ impl Fixture {
 
         if let Some(Event::Restore(acquire)) = self.client.poll_event() {
             let counters = Counters {
+                start: None,
                 intact: self.core.all_masters(),
                 may_repeat: false,
                 floor: None,

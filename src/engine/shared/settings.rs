@@ -47,6 +47,11 @@ impl Settings {
         )
     }
 
+    /// Whether a missing fencing counter starts at the clock on a master without a restart marker.
+    pub(crate) fn starts_counters_at_clock(&self) -> bool {
+        self.admission.policy == RestartPolicy::Off && self.fence_jump
+    }
+
     /// A clock that has not run yet. The readings before a roll call get as long as those of a connect.
     pub(crate) fn roll_call_clock(&self) -> RollCallClock {
         RollCallClock::new(self.roll_call_limit(), self.connect_timeout)

@@ -7,11 +7,15 @@ use crate::engine::client::{
     Stay, Voter,
 };
 use crate::engine::shared::{Acquire, Claim, Core, LockState, until};
+use crate::master::commands::ledger::Ledger;
 use crate::master::restart::roll::Roll;
 use crate::master::{
-    Connected, DeleteCommand, Endpoint, Fault, FaultKind, Floors, Group, NotifyMode,
+    Connected, DeleteCommand, Endpoint, EvictionReading, Fault, FaultKind, Floors, Group,
+    NotifyMode,
 };
-use crate::quorum::{Channel, Members, Moment, QuorumConfig, RollCallClock};
+use crate::quorum::{
+    Channel, Members, MemoryPolicy, Moment, QuorumConfig, RollCallClock, RollCallPhase,
+};
 use crate::sys::{clock, lock};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -37,6 +41,8 @@ pub(crate) struct TaskContext {
     pub(crate) sockets: Vec<Notify>,
     /// Notified after each turn of the driver.
     pub(crate) progress: Notify,
+    /// Notified when a task in [`until_next_poll`](Self::until_next_poll) may have to go on.
+    pub(super) polls: Notify,
     /// The number of replaced sockets on which a SET may still arrive.
     pub(super) retired_sockets: Cell<usize>,
 }
@@ -53,6 +59,7 @@ impl TaskContext {
             changed: Notify::new(),
             sockets: endpoints.iter().map(|_| Notify::new()).collect(),
             progress: Notify::new(),
+            polls: Notify::new(),
             retired_sockets: Cell::new(0),
             endpoints,
             core,
@@ -131,7 +138,37 @@ impl TaskContext {
         may_retire: bool,
         now: Moment,
     ) -> Option<Fault> {
-        self.link(master).handle_replies(values, may_retire, now)
+        let misdirection = self.link(master).handle_replies(values, may_retire, now);
+        self.announce_doubts(master);
+        misdirection
+    }
+
+    /// Takes the reply to a reading of the policy off the end of `values`.
+    pub(super) fn handle_policy(&self, master: usize, values: &mut Vec<Value>, sent_at: Moment) {
+        (self.link(master)).handle_eviction_reading(EvictionReading::Policy, values, sent_at);
+        self.announce_doubts(master);
+    }
+
+    fn announce_doubts(&self, master: usize) {
+        if self.links()[master].doubts.ledger {
+            self.polls.notify_waiters();
+        }
+    }
+
+    pub(super) fn doubt_ledger(&self, master: usize) {
+        self.link(master).doubts.ledger = true;
+    }
+
+    pub(super) fn handle_ledger(&self, master: usize, ledger: Ledger, policy: MemoryPolicy) {
+        self.link(master).handle_ledger(ledger, policy);
+    }
+
+    pub(super) fn handle_no_bypass(&self, master: usize) {
+        self.link(master).doubts.bypass = false;
+    }
+
+    pub(super) fn handle_no_successor(&self, master: usize) {
+        self.link(master).doubts.successor = false;
     }
 
     pub(super) fn delete(&self, master: usize, claim: &Arc<Claim>, notify: NotifyMode) {
@@ -268,6 +305,20 @@ impl TaskContext {
         }
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.track_earlier_locks();
+        self.client.borrow().is_idle(clock::now())
+    }
+
+    /// Sleeps for `pause`, and then for as long as the handle is idle, unless a doubt `is_urgent`.
+    pub(super) async fn until_next_poll(&self, pause: Duration, is_urgent: impl Fn() -> bool) {
+        let due = clock::now().plus(pause);
+        while !is_urgent() && (clock::now() < due || self.is_idle()) {
+            let deadline = if clock::now() < due { due } else { Moment::MAX };
+            until(deadline, self.polls.notified()).await;
+        }
+    }
+
     /// When to stop waiting for an advisory request (one whose failure fails no lock) sent now.
     pub(super) fn advisory_deadline(&self) -> Moment {
         self.client.borrow().advisory_deadline(clock::now())
@@ -297,6 +348,12 @@ impl TaskContext {
     pub(super) async fn settled(&self, limit: Duration) -> Members {
         let done = || self.links().is_settled();
         self.wait_until(clock::now().plus(limit), done).await;
+
+        // The caller must learn of a roll call that has begun since the driver's last turn.
+        let roll_calls = self.client.borrow().roll_call_clock();
+        if roll_calls.phase() == RollCallPhase::Running {
+            self.publish_roll_calls(roll_calls);
+        }
         self.voters()
     }
 

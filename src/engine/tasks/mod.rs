@@ -92,6 +92,12 @@ impl Tasks {
         tasks
     }
 
+    /// Resumes the polls, before the request that has ended the silence is handled.
+    pub(super) fn handle_end_of_idleness(&self) {
+        self.engine.polls.notify_waiters();
+        self.admission.handle_end_of_idleness();
+    }
+
     /// Begins a fenced attempt once its counters are restored. Usually none is lost, so the future
     /// completes on its first poll and no task is spawned.
     pub(super) fn restore(self: &Rc<Self>, acquire: Acquire, now: Moment) {

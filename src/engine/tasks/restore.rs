@@ -23,7 +23,7 @@ use crate::master::commands::counters::storage_of;
 use crate::master::commands::parse;
 use crate::master::restart::repair::earlier_floor;
 use crate::master::{Key, Keys, ask, note_of, time_or_own};
-use crate::quorum::{Members, Moment, ServerTime};
+use crate::quorum::{Fence, Members, Moment, ServerTime};
 use crate::sys::clock;
 use futures_util::future::join_all;
 use redis::Value;
@@ -31,7 +31,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The cache of restored counters is cleared at this size.
 const MAX_CACHED: usize = 65_536;
@@ -136,6 +136,7 @@ impl Restorer {
             intact: voters,
             may_repeat: false,
             floor: self.repairs.floor.get(),
+            start: self.start(),
             bounded: self.bounded(),
             is_hurried: false,
         };
@@ -183,6 +184,16 @@ impl Restorer {
         let intact = counters.intact.iter();
         counters.intact = intact.filter(|master| run.is_unchanged(*master)).collect();
         counters
+    }
+
+    /// Without restart detection, nothing tells a new counter from a lost one. So it starts at this
+    /// host's clock, which is above every token of a counter that started there earlier.
+    fn start(&self) -> Option<Fence> {
+        if !self.engine.core.settings.starts_counters_at_clock() {
+            return None;
+        }
+        let since_1970 = clock::wall().duration_since(UNIX_EPOCH).ok()?;
+        Fence::new(since_1970.as_micros().try_into().ok()?)
     }
 
     /// Not only voters, since a master can be admitted before the attempt begins.

@@ -15,8 +15,9 @@ use crate::config::group::Node;
 use crate::engine::client::{Command, Encoded, Replay, Status};
 use crate::engine::shared::until;
 use crate::master::commands::parse;
+use crate::master::restart::marker::info;
 use crate::master::{
-    Connected, Extras, Fault, FaultKind, NotifyMode, ask, links, probe_delete_command,
+    Connected, Extras, Fault, FaultKind, NotifyMode, ask, links, probe_delete_command, send_all,
 };
 use crate::quorum::{ErrorClass, Moment, Retry, Succession};
 use crate::sys::{clock, random};
@@ -177,10 +178,13 @@ impl Supervisor {
             commands,
             takes_roll_calls: self.engine.core.settings.takes_roll_calls(),
             subscribes: self.engine.core.settings.takes_locks,
+            seeks_marker: self.engine.core.settings.starts_counters_at_clock(),
         };
         let (mut connected, primary) = group.connect(endpoint, extras, timeout, on_end).await?;
 
-        let negotiated = ledger::negotiate(&self.engine, self.master, &connected);
+        let send = async |commands: Vec<_>| send_all(connected.connection.clone(), &commands).await;
+        let server = (&connected.identity, connected.policy);
+        let negotiated = ledger::negotiate(&self.engine, self.master, server, send);
         let negotiated = until(self.engine.connect_deadline(), negotiated).await;
         connected.ledger = negotiated.ok_or_else(|| Fault::new(FaultKind::Timeout))??;
         Ok(Socket {
@@ -317,13 +321,7 @@ impl Supervisor {
                 Some(next),
             )
         });
-        let reconfigured = self.follow_eviction(socket).map(|next| {
-            let detail = "its eviction policy or its ACL has changed";
-            (
-                Fault::with_detail(FaultKind::ConnectionLost, detail),
-                Some(next),
-            )
-        });
+        let maintained = ledger::maintain(&self.admission, self.master, &connected.identity);
 
         // The script deletes on any server, so no lock waits for this probe.
         let probed = async move {
@@ -338,7 +336,7 @@ impl Supervisor {
             moved.map(|fault| (fault, None)).boxed_local(),
             succeeded.boxed_local(),
             replaced.boxed_local(),
-            reconfigured.boxed_local(),
+            maintained.map(|Err(fault)| (fault, None)).boxed_local(),
             probed.boxed_local(),
         ])
     }
@@ -347,28 +345,50 @@ impl Supervisor {
     async fn find_successor(&self, socket: &Socket) -> Socket {
         let engine = &self.engine;
         let own = &socket.connected.identity;
-        let Some(first) = own
-            .replicas
-            .filter(|_| engine.group(self.master).follows_name() && !own.may_be_proxy)
-        else {
+        if !engine.links()[self.master].follows_successor {
             return std::future::pending().await;
-        };
+        }
 
         let mut succession = Succession::default();
-        succession.handle_count(first);
+        succession.calls_for_search(own.replicas, false);
         loop {
-            sleep(succession.interval(engine.core.settings.admission.max_ttl)).await;
+            let was_idle = || engine.links()[self.master].doubts.successor;
+            let interval = succession.interval(engine.core.settings.admission.max_ttl);
+            engine.until_next_poll(interval, was_idle).await;
+            let was_idle = was_idle();
 
-            let info = Command::one(ask(&[b"INFO", b"replication"]));
-            let reply = engine.observe(self.master, info).await;
-            let count = reply.as_ref().and_then(parse::text).and_then(links::count);
+            // The statistics show a replica that has been replaced by one with the same address.
+            let mut sections = vec![info("replication")];
+            sections.extend(succession.has_seen_replica().then(|| info("stats")));
+            let replies = engine.observe(self.master, Command::Many(sections)).await;
+            let replies = Vec::from_iter(replies.into_iter().flat_map(parse::values));
+            let count = links::count(&String::from_iter(replies.iter().filter_map(parse::text)));
 
-            if count.is_some_and(|count| succession.handle_count(count))
-                && let Ok(next) = self.open(&[]).await
+            if succession.calls_for_search(count, was_idle)
+                && let Some(next) = self.open_by_name(was_idle).await
                 && next.connected.objection.is_none()
                 && next.connected.identity.run_id != own.run_id
             {
                 return next;
+            }
+            if was_idle {
+                engine.handle_no_successor(self.master);
+            }
+        }
+    }
+
+    /// Opens a second socket. If a grant `waits` for that, it tries until a server has answered.
+    ///
+    /// A refusal, as after a change of password, ends the search: it could last for this socket's life.
+    async fn open_by_name(&self, waits: bool) -> Option<Socket> {
+        loop {
+            match self.open(&[]).await {
+                Err(fault)
+                    if waits && !fault.is_server_answer() && fault.kind() != FaultKind::Auth =>
+                {
+                    sleep(backoff(u32::MAX, &fault)).await;
+                }
+                opened => return opened.ok(),
             }
         }
     }
@@ -408,16 +428,6 @@ impl Supervisor {
         let sent = until(self.engine.connect_deadline(), socket.send(&pipeline));
         let mut replies = sent.await?.ok()?;
         confirmation.verify(&mut replies).is_ok().then_some(socket)
-    }
-
-    /// Returns a new socket, once this one may be wrong about the ledger.
-    async fn follow_eviction(&self, socket: &Socket) -> Socket {
-        loop {
-            ledger::until_outdated(&self.engine, self.master, &socket.connected).await;
-            if let Ok(next) = self.open(&[]).await {
-                return next;
-            }
-        }
     }
 
     /// Returns a new socket on which the master answers, while the old one has been silent for `silence`.

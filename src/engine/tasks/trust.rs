@@ -75,7 +75,7 @@ pub(super) async fn known(
 ) -> Option<Trust> {
     let engine = &admission.engine;
     let is_read_only = engine.core.settings.admission.policy == RestartPolicy::ReadOnly;
-    if is_read_only && engine.links()[master].ledger.evictable_key().is_some() {
+    if is_read_only && engine.links()[master].ledger.key_with_roll_call().is_some() {
         return None;
     }
     let earlier = admission.admission(master);

@@ -284,8 +284,10 @@ async fn a_server_gets_merged_scripts_even_without_info() {
             assert!((1..EACH).contains(&evals), "RESP{protocol} {case}: {evals}");
 
             // Only a server without INFO is asked for its name, and no ACL denies that.
-            let is_bare = |hello: &&Request| hello.args.len() == 1;
-            let greetings = relay.log_of("HELLO").iter().filter(is_bare).count();
+            let is_repeated = |hello: &&Request| {
+                hello.args == [b"HELLO".into(), protocol.to_string().into_bytes()]
+            };
+            let greetings = relay.log_of("HELLO").iter().filter(is_repeated).count();
             assert_eq!(greetings > 0, case > 0, "RESP{protocol} {case}");
             assert!(!fixture.command(&["ACL", "LOG"]).contains("hello"));
         }

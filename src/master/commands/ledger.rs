@@ -3,7 +3,8 @@
 //! The ledger is a hash without an expiry. Under a lock's key it has ` TOKEN:DEADLINE` for each
 //! holder, readers last, in milliseconds of the master's clock. A token may have colons, and its spaces
 //! become underscores. The field [`SINCE`] has the time of its creation in microseconds, which also
-//! identifies it. The field [`ENDED`] repeats that ID once the ledger's roll call is over.
+//! identifies it. The field [`ENDED`] repeats that ID once the ledger's roll call is over. [`BYPASSED`] says
+//! that clients have locked without the ledger since, so that it needs a new ID before it is relied on.
 //!
 //! `lua/ledger.lua` wraps the scripts of the locks, so each of those has only one definition.
 //!
@@ -17,7 +18,7 @@ use super::merge::{split, words};
 use super::parse::{self, into_result, unexpected};
 use super::scripts::Script;
 use crate::master::{Fault, Key, Keys, ask};
-use crate::quorum::{Readers, ServerTime, Token};
+use crate::quorum::{Eviction, Readers, ServerTime, Token};
 use redis::{Cmd, RedisWrite, Value};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -25,6 +26,8 @@ use std::time::Duration;
 /// No lock's key can have this name, since its prefix is reserved.
 pub(crate) const SINCE: &str = "quorumlock:since";
 pub(crate) const ENDED: &str = "quorumlock:answered";
+#[cfg(any(doc, feature = "testing"))]
+pub(crate) const BYPASSED: &str = "quorumlock:bypassed";
 
 /// The permissions that a ledger takes, beyond those of any lock.
 pub const LEDGER_ACL: &str = "+hget +hset +hdel +hscan +time ~quorumlock:ledger*";
@@ -35,14 +38,15 @@ pub(crate) enum Ledger {
     /// The handle or the master cannot keep a ledger, and the master is not refused for that.
     #[default]
     Unused,
-    /// The master cannot evict. Users who may not read its policy keep a ledger all the same.
+    /// Its policy is `noeviction`. Users who may not read its policy keep a ledger all the same.
     Unneeded,
     Kept {
         key: Key,
-        /// Its ID when the connection was opened, if that was read.
-        id: Option<String>,
-        /// The master can evict the ledger too.
-        is_evictable: bool,
+        /// What it was when the connection chose it, if that was read.
+        found: Option<Tended>,
+        /// Whether its roll call was over by then.
+        has_ended: bool,
+        eviction: Eviction,
     },
     /// The master can evict and its ACL forbids the ledger, so it must not vote.
     Forbidden(Fault),
@@ -56,10 +60,20 @@ impl Ledger {
         }
     }
 
+    /// The key, if a new ledger has a roll call. Under a hidden policy it has none, since other users
+    /// may see that they need no ledger, and would never answer.
+    pub(crate) fn key_with_roll_call(&self) -> Option<&Key> {
+        self.key_under(Eviction::is_certain)
+    }
+
     /// The key, if the ledger can be evicted.
     pub(crate) fn evictable_key(&self) -> Option<&Key> {
-        let is_evictable = matches!(self, Self::Kept { is_evictable, .. } if *is_evictable);
-        self.key().filter(|_| is_evictable)
+        self.key_under(|eviction| eviction == Eviction::AllKeys)
+    }
+
+    fn key_under(&self, test: impl Fn(Eviction) -> bool) -> Option<&Key> {
+        let applies = matches!(self, Self::Kept { eviction, .. } if test(*eviction));
+        self.key().filter(|_| applies)
     }
 
     pub(crate) fn refusal(&self) -> Option<&Fault> {
@@ -166,10 +180,6 @@ pub(crate) fn read_id(ledger: &[u8]) -> Cmd {
 }
 
 /// When the ledger with this ID was created.
-pub(crate) fn created_at(id: &Value) -> Option<ServerTime> {
-    Some(time_of(parse::text(id)?.parse().ok()?))
-}
-
 pub(crate) fn time_of(id: u64) -> ServerTime {
     ServerTime::from_millis(id / 1_000)
 }
@@ -186,6 +196,20 @@ pub(crate) fn record_end(ledger: &[u8], id: &str) -> Cmd {
 /// Creates the ledger if it is missing, and removes some of its expired entries.
 pub(crate) fn tend(ledger: &[u8]) -> Cmd {
     Script::Tend.eval([ledger].iter())
+}
+
+/// As [`tend`], but a ledger that was bypassed becomes a new one.
+pub(crate) fn renew(ledger: &[u8]) -> Cmd {
+    let mut call = tend(ledger);
+    call.arg("renew");
+    call
+}
+
+/// Records that this client locks without the ledger, if there is one.
+pub(crate) fn bypass(ledger: &[u8]) -> Cmd {
+    let mut call = Script::Bypass.eval(std::iter::empty::<&[u8]>());
+    call.arg(ledger);
+    call
 }
 
 /// The reply to [`tend`].

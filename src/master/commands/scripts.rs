@@ -2,8 +2,8 @@
 //!
 //! Scripts are sent as text with every call, so that none depends on the server's script cache.
 //! Short ones are sent as written, and documented only here. Those marked `compact` have comments,
-//! which `compact.rs` removes at compile time. Each script but `Unlist` declares every key it
-//! touches. `counters.rs` explains the counters, floors and notes of fencing, `merge.rs` how calls of
+//! which `compact.rs` removes at compile time. Only `Unlist` and `Bypass` do not declare every key they
+//! touch. `counters.rs` explains the counters, floors and notes of fencing, `merge.rs` how calls of
 //! one script share a command, and `ledger.rs` how a lock's script is wrapped on a master that can evict.
 
 use super::compact::Compact;
@@ -50,14 +50,14 @@ scripts! {
     /// KEYS: locks. ARGV: token, TTL. Returns 0, or the one-based index of a conflicting key.
     /// Redis does not roll scripts back, so it deletes what it has set when a SET fails.
     AcquireAll = "acquire_all",
-    /// KEYS: lock, counter. ARGV: token, TTL. Returns the new counter, or nil. If INCR fails, the
-    /// key stays until the client rolls it back.
+    /// KEYS: lock, counter. ARGV: token, TTL, and optionally the value of a missing counter. Returns the
+    /// new counter, or nil. If INCR fails, the key stays until the client rolls it back.
     AcquireFenced = "acquire_fenced",
-    /// KEYS: locks, then counters. ARGV: token, TTL. Returns the new counters, or the one-based
+    /// KEYS: locks, then counters. ARGV: the same. Returns the new counters, or the one-based
     /// index of a conflicting key.
     AcquireAllFenced = "acquire_all_fenced",
-    /// As `AcquireFenced`, with the floor as a third key. Further ARGV: a number that the token must
-    /// exceed, and 1 to create a missing floor. A permanent counter leaves its floor alone, and is
+    /// As `AcquireFenced`, with the floor as a third key. ARGV after the TTL: a number that the
+    /// token must exceed, and 1 to create a missing floor. A permanent counter leaves its floor alone, and is
     /// then returned negated. It needs no INCR, so that an ACL can forbid the two scripts that ignore floors.
     AcquireFloored = "acquire_floored",
     /// The same for `AcquireAllFenced`. KEYS: locks, counters, then floors.
@@ -136,8 +136,11 @@ scripts! {
     Preflight = "preflight",
     /// Returns 1, so that it counts as a successful extension when `ledger.rs` wraps it.
     Relist = "relist",
-    /// KEYS: ledger. Returns its ID, its age in milliseconds, and 1 if another call is worth making.
+    /// KEYS: ledger. ARGV: any value to renew one that was bypassed. Returns its ID, its age in
+    /// milliseconds, and 1 if another call is worth making.
     Tend = "tend" compact,
+    /// ARGV: ledger. Marks it as bypassed, unless it is missing or the ACL is known to forbid that.
+    Bypass = "bypass" compact,
     /// KEYS: locks. ARGV: token, ledger. Removes the token's entries, unless the ACL is known to forbid
     /// that. Returns 0 if the server has refused to read the ledger, otherwise 1.
     Unlist = "unlist" compact,

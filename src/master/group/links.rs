@@ -124,7 +124,8 @@ fn replica_line(line: &str, counts_late: bool) -> Option<ReplicaLine> {
     })
 }
 
-/// Counts the replicas in this section of `INFO`; `None` if it says nothing about them.
+/// Counts the replicas in this section of `INFO`, which `stats` may follow; `None` if it says nothing
+/// about them.
 pub(crate) fn count(replication: &str) -> Option<ReplicaCount> {
     /// A replica acknowledges once a second, but a silent one stays listed for a minute.
     const MAX_LAG_SECONDS: u64 = 2;
@@ -135,7 +136,10 @@ pub(crate) fn count(replication: &str) -> Option<ReplicaCount> {
         lag.and_then(|lag| lag.parse().ok()) > Some(MAX_LAG_SECONDS)
             || replica_line(line, false).is_some_and(|replica| !replica.is_online)
     };
+    let history = ["master_replid", "sync_full", "sync_partial_ok"];
+    let history = history.map(|name| field_text(replication, name).unwrap_or_default());
     Some(ReplicaCount {
+        fingerprint: stable_hash(history.join(" ").as_bytes()),
         current: connected.saturating_sub(replication.lines().filter(is_behind).count()),
         has_backlog: field_text(replication, "repl_backlog_active") == Some("1"),
     })

@@ -54,13 +54,14 @@ pub(super) fn acquire(store: &mut Store, call: &Call<'_>) -> Answer {
     let ttl = call.ttl_ms()?;
     let base = call.args.get(2).map_or(Ok(0), |base| number_of(base))?;
     let creates_floors = call.args.get(3).is_some_and(|flag| flag == b"1");
+    let start = call.args.get(4).map_or(Ok(0), |start| number_of(start))?;
 
     let mut tokens = Vec::new();
     for (counter, floor_key) in call.keys[count..].iter().zip(&call.keys[2 * count..]) {
         let floor = non_negative(store, floor_key)?.or(creates_floors.then_some(0));
         let latest = non_negative(store, counter)?
             .max(floor)
-            .unwrap_or(0)
+            .unwrap_or(start)
             .max(base);
         if latest >= largest_token() {
             return Err(counter_overflow());

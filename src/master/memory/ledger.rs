@@ -2,7 +2,7 @@
 
 use super::scripts::{Call, one_based};
 use super::store::{Answer, ErrorReply, Store, number_of};
-use crate::master::commands::ledger::{ENDED, SINCE, entries};
+use crate::master::commands::ledger::{BYPASSED, ENDED, SINCE, entries};
 use crate::quorum::{ServerTime, Token};
 use redis::Value;
 use std::time::Duration;
@@ -83,9 +83,22 @@ pub(super) fn unlist(store: &mut Store, call: &Call<'_>) -> Answer {
     Ok(Value::Int(1))
 }
 
+/// As `bypass.lua`.
+pub(super) fn bypass(store: &mut Store, call: &Call<'_>) -> Answer {
+    let ledger = call.args.first().map(Vec::as_slice).unwrap_or_default();
+    if store.field(ledger, SINCE.as_bytes())?.is_some() {
+        store.set_field(ledger, BYPASSED.as_bytes(), b"1")?;
+    }
+    Ok(Value::Nil)
+}
+
 /// As `tend.lua`, with the whole ledger as one page.
 pub(super) fn tend(store: &mut Store, call: &Call<'_>, now: ServerTime) -> Answer {
     let ledger = call.keys.first().map(Vec::as_slice).unwrap_or_default();
+    if !call.args.is_empty() && store.delete_field(ledger, BYPASSED.as_bytes())? {
+        store.delete_field(ledger, SINCE.as_bytes())?;
+    }
+
     let micros = i64::try_from(now.as_millis() * 1_000).unwrap_or(i64::MAX);
     let stored = store.field(ledger, SINCE.as_bytes())?;
     let since = stored.map_or(Ok(micros), number_of)?.min(micros);
@@ -93,7 +106,7 @@ pub(super) fn tend(store: &mut Store, call: &Call<'_>, now: ServerTime) -> Answe
     store.set_field(ledger, SINCE.as_bytes(), &id)?;
 
     for key in store.fields(ledger) {
-        if key != SINCE.as_bytes() && key != ENDED.as_bytes() {
+        if ![SINCE, ENDED, BYPASSED].map(str::as_bytes).contains(&&*key) {
             let mut holders = read(store, ledger, &key)?;
             holders.retain(|(_, deadline)| *deadline > now);
             write(store, ledger, &key, &holders)?;

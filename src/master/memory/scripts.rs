@@ -88,6 +88,7 @@ pub(super) fn run(
         Script::Touch => touch(store, call),
         Script::Preflight => Ok(Value::Int(0)),
         Script::Tend => super::ledger::tend(store, call, now),
+        Script::Bypass => super::ledger::bypass(store, call),
         Script::Unlist => super::ledger::unlist(store, call),
         Script::Heartbeat => Err(ErrorReply::new(
             "ERR no redis-py client can reach this master",
@@ -284,7 +285,8 @@ fn acquire_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
     // All counters are checked before the first write.
     let mut resources = Vec::new();
     for (_, counter) in call.key_pairs() {
-        let current = store.number(counter)?.unwrap_or_default();
+        let start = call.args.get(2).map_or(Ok(0), |start| number_of(start))?;
+        let current = store.number(counter)?.unwrap_or(start);
         let counter = fence(current);
         if counter.is_none() && current != 0 {
             return Err(counter_overflow());
@@ -318,6 +320,9 @@ fn acquire_one_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
         return Ok(Value::Nil);
     }
     store.set(key, call.token(), Some(call.ttl_ms()?));
+    if let Some(start) = call.args.get(2).filter(|_| !store.has(counter)) {
+        store.set(counter, start, None);
+    }
     store.increment(counter).map(Value::Int)
 }
 

@@ -245,10 +245,14 @@ impl Endpoint {
     }
 
     /// Whether it logs in as another user than the default one.
-    pub(super) fn has_own_user(&self) -> bool {
+    pub(crate) fn has_own_user(&self) -> bool {
         let settings = self.server().map(|server| server.info.redis_settings());
         let user = settings.and_then(RedisConnectionInfo::username);
         user.is_some_and(|user| user != "default")
+    }
+
+    pub(crate) fn database(&self) -> i64 {
+        (self.server()).map_or(0, |server| server.info.redis_settings().db())
     }
 
     pub(crate) fn password(&self) -> Option<&str> {

@@ -151,6 +151,8 @@ impl QuarantineCause {
         match old.may_be_replaced {
             true if was_reset => unrecorded,
             false if old.is_group && old.stored[1].is_empty() => unrecorded,
+            // Its lineage was evicted, or it has been promoted for the first time.
+            false if old.stored[1].is_empty() && report.history.evictions > 0 => Self::Unknown,
             false if report.facts.promoted => Self::Failover,
             _ => Self::Resynchronization,
         }

@@ -26,6 +26,10 @@ pub(crate) struct MarkerCheck {
     pub(crate) syncs: Option<u64>,
     /// The key and the ID of a ledger that the master can evict.
     pub(crate) ledger: Option<(Key, String)>,
+    /// The keys of the records beside the marker, if the master can evict them.
+    pub(crate) records: Vec<Vec<u8>>,
+    /// Whether one that is missing fails the check, so that admission writes it again.
+    pub(crate) needs_records: bool,
 }
 
 /// What a check has found gone, as after a flush or an eviction.
@@ -72,7 +76,8 @@ impl AdmissionCheck {
                 links.is_some(),
             ]
         };
-        self.marker.key == other.marker.key && parts(self) == parts(other)
+        (&self.marker.key, &self.marker.records) == (&other.marker.key, &other.marker.records)
+            && parts(self) == parts(other)
     }
 
     /// Whether it differs from an `earlier` check only in the recorded links.
@@ -98,6 +103,7 @@ impl MarkerCheck {
         identity
             .into_iter()
             .chain(stats)
+            .chain(self.records.iter().map(|key| ask(&[b"GET", key])))
             .chain(ledger)
             .chain([ask(&[b"GET", &self.key])])
     }
@@ -126,12 +132,18 @@ impl MarkerCheck {
 
         let mut pop = || Some(parse::text(&replies.pop()?)?.to_owned());
         let same_ledger = (self.ledger.as_ref()).is_none_or(|(_, id)| pop().as_ref() == Some(id));
+        let missing = self.records.iter().filter(|_| pop().is_none()).count();
         let syncs = self.syncs.and_then(|_| number(&pop()?, "sync_full"));
         let id = self
             .replication_id
             .as_ref()
             .and_then(|_| field(&pop()?, "master_replid"));
-        same_marker && same_ledger && id == self.replication_id && syncs == self.syncs
+        let has_records = missing == 0 || !self.needs_records;
+        same_marker
+            && same_ledger
+            && has_records
+            && id == self.replication_id
+            && syncs == self.syncs
     }
 }
 
@@ -186,6 +198,8 @@ mod tests {
             replication_id: Some(id.to_owned()),
             syncs: Some(2),
             ledger: None,
+            records: Vec::new(),
+            needs_records: false,
         };
         AdmissionCheck::new(marker, recorded.map(Vec::from), &Arc::default())
     }

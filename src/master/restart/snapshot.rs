@@ -71,6 +71,7 @@ impl Snapshot {
         seen.replicated = self.report.replicated;
         seen.attendance = self.attendance;
         seen.are_holders_subscribed = self.are_holders_subscribed;
+        seen.has_only_evicted = self.report.history.evictions > 0 && !self.was_flushed();
         seen.is_declared_new = self.has_blank_marker || self.is_declared_new();
 
         let may_be_replaced = self.may_be_replaced;
@@ -149,6 +150,8 @@ impl Snapshot {
             replication_id: self.report.replication_id.clone(),
             syncs: self.recorded_syncs(),
             ledger: None,
+            records: Vec::new(),
+            needs_records: false,
         };
         (check, self.recorded_links())
     }

@@ -46,13 +46,16 @@ impl<R: Rules> Admission<R> {
     }
 
     /// For a master without a marker: quarantine it if another is a member, begin a roll call
-    /// if none can be, and otherwise wait for its uptime to pass the quarantine.
+    /// if none can be or a quorum needs this one, and otherwise wait for its uptime to pass the quarantine.
     fn operation_for_missing(&self, view: &View, now: Moment) -> Option<Write> {
         if !self.has_second_reading() || self.disputed_ttl().is_some() {
             return None;
         }
 
-        if self.sees_a_member() {
+        // A roll call misses a holder that has lost its connection. So beside a member, a flush always
+        // gets a quarantine, and an eviction does for as long as that stops no lock.
+        let needs_vote = view.allows_roll_call && !self.is_settled(now) && self.may_be_new();
+        if self.sees_a_member() && !needs_vote {
             return Some(Write::Quarantine);
         }
         if self.may_be_new() {
@@ -128,7 +131,8 @@ impl<R: Rules> Admission<R> {
         self.config.policy != RestartPolicy::ReadOnly && is_decisive && waiting.any(takes_time)
     }
 
-    /// Whether no roll call can begin, whatever the masters other than this one reply.
+    /// Whether no roll call is to be expected before the other masters have replied. Beside a member,
+    /// one begins only for an evicted marker, if their replies leave no quorum.
     pub fn rules_out_roll_call(&self, master: usize) -> bool {
         let view = self.view(master);
         self.config.policy != RestartPolicy::Usual || view.current && view.shows_a_member()

@@ -43,7 +43,7 @@ pub struct Observation {
     pub is_declared_new: bool,
     /// What it shows of its process.
     pub identity: Identity,
-    /// The age of its ledger, if it can evict that.
+    /// The age of its ledger, if it has an evicting policy.
     pub ledger_age: Option<Duration>,
     /// The holders in that ledger's roll call, unless its end is recorded or the client cannot count.
     pub ledger_attendance: Option<Attendance>,
@@ -53,6 +53,8 @@ pub struct Observation {
     pub is_known_term: bool,
     /// This client can subscribe, and finds no trace of a holder that cannot.
     pub are_holders_subscribed: bool,
+    /// Its statistics show evictions, against which the ledger protects every holder, and no flush.
+    pub has_only_evicted: bool,
     /// Set for the primary of a replicated group.
     pub(crate) group: Option<GroupEvidence>,
 }
@@ -87,6 +89,7 @@ impl Observation {
             attendance: Attendance::default(),
             is_known_term: false,
             are_holders_subscribed: false,
+            has_only_evicted: false,
             group: None,
         }
     }

@@ -2,11 +2,12 @@
 //!
 //! A user who may not run `INFO` sees no `run_id`. But a server's scripts survive a flush, and not a
 //! restart or a promotion. So such a client loads a script that nobody else has, and records its hash
-//! beside the marker. If that script is gone, the marker is about an earlier process.
+//! beside the marker. If that script is gone, the marker is about an earlier process. If it is still
+//! there, that proves the opposite only on a server that is known to lose its scripts.
 //!
 //! The client writes [`RunId::HIDDEN`] in its markers, and takes any other `run_id` for that of the
 //! running process. The first client with `INFO` fills in the real one, which is better evidence: a
-//! script survives a failover and back, and on Redis 6.0 some restarts.
+//! script survives a failover and back.
 
 use super::{Marker, MarkerEditor, Observation, Rules, RunId, ServerTime};
 use std::time::Duration;
@@ -41,6 +42,8 @@ pub struct Identity {
     pub has_recorded_script: Option<bool>,
     /// The script by which this client knew the master is gone.
     pub lacks_known_script: bool,
+    /// Another process may have inherited the scripts, as on Redis 6.
+    pub may_keep_scripts: bool,
 }
 
 impl Identity {
@@ -99,8 +102,9 @@ impl<R: Rules> MarkerEditor<R> {
         let is_stale = R::RECORDED_SCRIPT && identity.has_recorded_script == Some(false)
             || R::KNOWN_SCRIPT && identity.lacks_known_script && !is_handled;
 
+        let is_proved = is_loaded && !identity.may_keep_scripts;
         let is_own = identity.run_id.is_none()
-            || marker.run_id == RunId::HIDDEN && (is_loaded || self.predates(&seen, marker));
+            || marker.run_id == RunId::HIDDEN && (is_proved || self.predates(&seen, marker));
         if is_own && !is_stale {
             seen.server.run_id = marker.run_id;
         }
@@ -109,9 +113,10 @@ impl<R: Rules> MarkerEditor<R> {
     }
 
     /// Whether nothing shows that this process took over after `marker` was written. A marker is dated
-    /// back by at most one quarantine, or has a code instead of a time.
+    /// back by at most one quarantine, or has no time at all.
     fn predates(&self, seen: &Observation, marker: Marker) -> bool {
-        let written_by = marker.since.plus(self.config.quarantine());
+        let since = marker.since.decoded(seen.server.time);
+        let written_by = since.plus(self.config.quarantine());
         let is_older = |started| started <= written_by.plus(UPTIME_ERROR);
         (!marker.follows_a_loss() || seen.identity.started.is_some_and(is_older))
             && !seen.server.promoted

@@ -44,6 +44,14 @@ impl ServerTime {
         Self(2 + self.0 / 256)
     }
 
+    /// The latest time that this stands for, if it is a [`long_before`](Self::long_before) at `now`.
+    pub(super) fn decoded(self, now: Self) -> Self {
+        match self.0.checked_sub(2).filter(|code| *code <= now.0 / 256) {
+            Some(code) => Self(code * 256 + 255),
+            None => self,
+        }
+    }
+
     /// The time `span` later, rounded up to a millisecond; saturates.
     #[must_use]
     pub fn plus(self, span: Duration) -> Self {

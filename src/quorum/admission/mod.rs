@@ -23,7 +23,8 @@
 //! *member* on a plain server that is the only master. The first rule that fits applies:
 //! 1. *member* with another `run_id`: quarantine it.
 //! 2. Missing, and another master is a member, or the handle objects to a roll call, or it is a
-//!    replicated group and the only master: quarantine it, keeping a *seen* timestamp.
+//!    replicated group and the only master: quarantine it, keeping a *seen* timestamp. But one that a
+//!    quorum needs goes on to rule 3, if the handle knows that it has only evicted its marker.
 //! 3. Missing, and more than 2(N − quorum) masters answered (all, for odd N): they are new or were
 //!    emptied. Mark them *fresh*, then *member* once a quorum is ready and the [roll call](ROLL_CALL)
 //!    is over. `attendance.rs` says whom that waits for, and `objection.rs` which running clients
@@ -34,7 +35,7 @@
 //! says when a client replaces another T with its own, and `identity.rs` what stands for a hidden
 //! `run_id`.
 //!
-//! A master that can evict its ledger has a roll call for each new one too, in which holders enter
+//! A master with an evicting policy has a roll call for each new ledger too, in which holders enter
 //! their locks again. That one cannot end in a quarantine, and says nothing about counters or periods.
 //!
 //! # Calling order

@@ -113,9 +113,13 @@ impl<R: Rules> MarkerEditor<R> {
             open.and_then(|(count, age)| count.postponement::<R>(age, &self.config, now));
         let by_marker = marker.own().and(self.postponement(seen, now));
 
+        let is_erased = seen.marker.is_none() && grounds.membership.is_some();
         Reading {
             server: seen.server,
             marker,
+            allows_roll_call: is_erased
+                && is_only_an_eviction(seen)
+                && !self.objects(seen, grounds),
             ledger_age: seen.ledger_age,
             is_ledger_open: open.is_some(),
             postponed: by_marker.or(by_ledger),
@@ -222,12 +226,19 @@ impl<R: Rules> MarkerEditor<R> {
             && seen.is_known_term
             && self.config.masters == 1
             && (seen.are_holders_subscribed || !R::HEEDS_UNSUBSCRIBED);
-        let may_fail_over = seen.replicated && !is_only_a_flush || seen.group.is_some();
+        let is_explained = is_only_a_flush || is_only_an_eviction(seen);
+        let may_fail_over = seen.replicated && !is_explained || seen.group.is_some();
         let is_quarantined = before.origin() == Origin::Loss
             && seen.server.time < before.since.plus(self.config.quarantine());
 
         !is_known_process || may_fail_over || is_quarantined || self.is_cautious()
     }
+}
+
+/// Whether a server that the client knows can have lost its marker only by eviction. Its locks are
+/// then in the ledger, or the roll call of a new ledger is about them.
+fn is_only_an_eviction(seen: &Observation) -> bool {
+    seen.is_known_term && seen.has_only_evicted
 }
 
 /// Whether a plain server has granted nothing since its loss: its roll call is to come, or is running.

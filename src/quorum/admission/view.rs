@@ -16,7 +16,9 @@ pub struct Reading {
     pub server: ServerFacts,
     /// The marker after the operation.
     pub marker: MarkerStatus,
-    /// The age of its ledger, if it can evict that.
+    /// It has only evicted its marker, so that a roll call is enough whatever the other masters are.
+    pub allows_roll_call: bool,
+    /// The age of its ledger, if it has an evicting policy.
     pub ledger_age: Option<Duration>,
     /// Whether that ledger's roll call ends only with another count of the holders.
     pub is_ledger_open: bool,
@@ -108,7 +110,9 @@ pub struct View {
     pub current: bool,
     /// The in-flight request.
     pub asked: Option<Asked>,
-    /// From when its ledger lists every holder; [`Moment::ZERO`] if it cannot evict one.
+    /// Whether a roll call may admit it although other masters are members.
+    pub allows_roll_call: bool,
+    /// From when its ledger lists every holder; [`Moment::ZERO`] if it has no roll call for that.
     pub ledger_complete_at: Moment,
     /// Whether the holders must be counted at that moment.
     pub is_ledger_open: bool,
@@ -120,6 +124,7 @@ impl View {
         known: Known::Away,
         current: false,
         asked: None,
+        allows_roll_call: false,
         ledger_complete_at: Moment::ZERO,
         is_ledger_open: false,
     };
@@ -131,6 +136,7 @@ impl View {
             known: Known::of(reading, config),
             ledger_complete_at: reading.ledger_age.map_or(Moment::ZERO, complete_at),
             is_ledger_open: reading.is_ledger_open,
+            allows_roll_call: reading.allows_roll_call,
             ..Self::AWAY
         };
 

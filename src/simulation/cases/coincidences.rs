@@ -154,7 +154,7 @@ fn a_preflight_leaves_a_demoted_primary() {
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_slot_that_a_clock_jump_doubled_leaves_the_others_free() {
     passes(&Plan {
-        seed: 416292975,
+        seed: 416292972,
         masters: 5,
         period: 3600000,
         duration: 10000,

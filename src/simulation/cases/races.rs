@@ -27,12 +27,17 @@ pub(super) fn idle() -> Client {
 }
 
 /// Runs the plan until `events` have ended, and requires that they do.
+#[expect(clippy::print_stdout, reason = "the trace is for the developer")]
 pub(super) fn run_with(plan: &Plan, events: impl AsyncFnOnce(&World<'_>)) -> Report {
     let mut has_ended = false;
-    let report = world::run_beside(plan, false, async |world| {
+    let is_traced = std::env::var_os("QUORUMLOCK_TRACE").is_some();
+    let report = world::run_beside(plan, is_traced, async |world| {
         events(world).await;
         has_ended = true;
     });
+    if is_traced {
+        println!("{}", crate::simulation::search::describe(plan, &report));
+    }
 
     assert!(has_ended, "the test still waits for an event");
     report

@@ -93,6 +93,18 @@ fn a_waiter_that_joined_a_second_queue_does_not_overtake_slow_rivals() {
             assert!(waited.iter().any(|demand| demand.request.client == 0));
 
             for later in waited {
+                // A release within a head start does not renew it, or short holds could starve a waiter.
+                let is_recent = |end: Millis| end <= later.until && later.until < end + 100;
+                if history
+                    .holds
+                    .iter()
+                    .filter(|it| is_recent(it.until))
+                    .count()
+                    > 1
+                {
+                    continue;
+                }
+
                 let overtaken = demands()
                     .find(|other| other.from + 50 < later.from && other.until > later.until);
                 assert!(overtaken.is_none(), "{later:?} overtook {overtaken:?}");

@@ -32,9 +32,9 @@ pub(super) fn lists(world: &World<'_>, server: usize, held: &Held, span: Duratio
     })
 }
 
-/// Notes when each ledger that can be evicted was created, which begins its roll call.
+/// Notes when each ledger was created, which begins its roll call.
 pub(in crate::simulation) fn note_ledgers(world: &World<'_>) {
-    if world.plan.eviction != Some("allkeys-lru") {
+    if !world.plan.has_ledger_roll_calls() {
         return;
     }
 

@@ -2,7 +2,9 @@
 
 mod ledger;
 mod mixed_users;
+mod reconfigured;
 mod rivals;
+mod services;
 mod set_ups;
 mod tokens;
 

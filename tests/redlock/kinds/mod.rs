@@ -222,6 +222,7 @@ async fn an_uncontended_permit_or_read_lock_is_one_command_beside_the_check() {
             let mut lines = monitor.stop();
             lines.retain(|line| !line.contains(" lua] "));
             lines.retain(|line| !line.ends_with(r#""GET" "quorumlock:member""#));
+            lines.retain(|line| !line.ends_with(r#""INFO" "memory""#));
             let is_first = guards.len() == 1;
             lines
                 .retain(|line| !(is_first && line.ends_with(r#""SUBSCRIBE" "quorumlock:roll:0""#)));

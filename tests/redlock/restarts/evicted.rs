@@ -133,7 +133,9 @@ async fn a_token_after_an_eviction_is_flagged_while_the_clock_is_behind_an_earli
     let redlock = ordinary(fleet.urls()).await;
     assert_eq!(use_lock(&redlock).await, (ahead + 1, false));
     turn_over(&fleet[0]);
-    assert_eq!(use_lock(&redlock).await, (ahead + 1, true));
+
+    // The attempt that finds the ledger gone takes a token too.
+    assert_eq!(use_lock(&redlock).await, (ahead + 2, true));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -134,3 +134,24 @@ async fn a_repair_makes_no_witness_from_a_master_that_has_evicted() {
     redlock.repair_masters().await.unwrap();
     assert_refused(&redlock, day(5)).await;
 }
+
+/// Upstash answers `INFO` like this.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn evictions_count_on_a_service_without_a_run_id() {
+    let master = quorumlock_masters::ScriptedMaster::start();
+    master.remove_info("run_id");
+    master.set_info("redis_mode", "standalone\r\nupstash_version:1.15.0");
+    master.set_info("maxmemory", "268435456");
+    master.set_info("maxmemory_policy", "optimistic-volatile");
+    let redlock = settings([master.url()], SHORT_MAX_TTL)
+        .connect()
+        .await
+        .unwrap();
+    assert!(runs(&redlock, "job", day(5)).await.unwrap());
+    let first = super::next_token(&redlock, "a").await;
+
+    command(master.server(), &format!("DEL {RECORD} quorumlock:fence:a"));
+    master.set_info("evicted_keys", "2");
+    assert!(super::next_token(&redlock, "a").await > first);
+    assert_refused(&redlock, day(5)).await;
+}

@@ -3,21 +3,26 @@
 mod absent_clients;
 mod bounded;
 mod bounded_by_default;
+mod detection_off;
 mod emptied;
 mod evicted;
 mod evicted_periods;
+mod evicted_records;
 mod failover;
 mod fences;
 mod harmless;
 mod hidden_process;
+mod idle;
 mod markers;
 mod max_ttl;
 mod mid_attempt;
 mod moved_name;
 mod new_deployment;
+mod one_by_one;
 mod presence;
 mod put_back;
 mod quarantine;
+mod redis_6;
 mod repair;
 
 use crate::fixture::{GENEROUS, builder_for};

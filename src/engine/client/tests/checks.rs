@@ -11,6 +11,8 @@ const READ_MARKER: &str = "GET marker";
 /// Requires that the master keeps this marker and, if any are given, these replication links.
 fn admit(fixture: &mut Fixture, master: usize, marker: &str, links: Option<Vec<u64>>) {
     let marker = MarkerCheck {
+        records: Vec::new(),
+        needs_records: false,
         key: b"marker".to_vec(),
         text: marker.into(),
         replication_id: None,
@@ -272,8 +274,9 @@ fn masters_share_a_pipeline_only_if_it_has_the_same_commands() {
             |fixture| {
                 fixture.client.link_mut(1).ledger = Ledger::Kept {
                     key: b"ledger"[..].into(),
-                    id: None,
-                    is_evictable: false,
+                    found: None,
+                    has_ended: false,
+                    eviction: crate::quorum::Eviction::Volatile,
                 };
             },
             false,

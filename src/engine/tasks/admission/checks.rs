@@ -14,12 +14,13 @@ use super::holds::Finding;
 use super::put_back::Stage;
 use crate::engine::client::{Attendant, Command, Stay};
 use crate::engine::shared::until;
+use crate::engine::tasks::ledger::read_policy;
 use crate::master::commands::ledger::Ledger;
 use crate::master::commands::parse;
 use crate::master::restart::check::is_same_marker;
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{MarkerCheck, ask, links};
-use crate::quorum::{Channel, HOLD_CHECK, Moment, Replication};
+use crate::quorum::{Channel, Eviction, HOLD_CHECK, Moment, Replication};
 use crate::sys::clock;
 use futures_util::future::join;
 use redis::Value;
@@ -174,6 +175,11 @@ impl AdmissionDriver {
     async fn check_ledger(&self, master: usize, stay: Option<Stay>) -> Option<()> {
         stay.map(|stay| stay.since).or(self.engine.oldest_hold())?;
 
+        // Under a new policy, rivals wait until this handle has entered its locks.
+        if self.engine.links()[master].policy.eviction == Eviction::Never {
+            read_policy(&self.engine, master).await?;
+        }
+
         let is_unused = matches!(self.engine.links()[master].ledger, Ledger::Unused);
         let answer = match is_unused {
             true => Channel::NO_LEDGER,
@@ -254,11 +260,14 @@ impl AdmissionDriver {
         })
     }
 
-    /// What to compare a master with, while its admission can change without any request noticing.
+    /// What to compare a master with, while its admission can change without any request noticing, or
+    /// its records can be evicted.
     fn watched(&self, master: usize) -> Option<(MarkerCheck, Option<Vec<u64>>)> {
         let state = self.state.borrow();
         let snapshot = state.snapshot(master)?;
-        (state.is_watched(master, clock::now())).then(|| snapshot.expectations())
+        let (check, links) = self.expectations(master, snapshot);
+        (state.is_watched(master, clock::now()) || !check.records.is_empty())
+            .then_some((check, links))
     }
 
     /// Warns of more replicas than the URL states. That decides nothing: a hung one stays listed.

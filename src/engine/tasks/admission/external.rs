@@ -109,25 +109,42 @@ impl AdmissionDriver {
         let is_listed = link.ledger.key().is_some() && !lock.claim.is_unlisted.load(Relaxed);
         let needs_handle = lock.is_watched() || is_listed;
         let is_connecting = link.is_starting() || link.is_connecting() && needs_handle;
-        !(is_connecting || link.is_responsive() && (is_due || !self.idle.get()))
+        !(is_connecting
+            || link.is_responsive() && (is_due || !self.idle.get() || link.is_in_doubt()))
+    }
+
+    /// Under a new `volatile-*` policy, the watchdog's next extension takes the TTL off each unlisted key.
+    pub(super) fn begin_heartbeats(&self) {
+        let eviction = self.engine.links()[MASTER].policy.eviction;
+        if eviction != Eviction::Volatile || self.ledger().is_none() {
+            return;
+        }
+
+        for lock in self.engine.holds() {
+            if lock.is_watched() && lock.claim.is_unlisted.load(Relaxed) {
+                lock.claim.has_heartbeat.store(true, Relaxed);
+            }
+        }
     }
 
     /// Whether only a TTL makes a key evictable.
     async fn evicts_expiring_keys(&self) -> Result<bool, Fault> {
-        let (eviction, may_be_proxy) = {
+        let (policy, may_be_proxy) = {
             let link = &self.engine.links()[MASTER];
-            (link.eviction, link.may_be_proxy)
+            (link.policy, link.may_be_proxy)
         };
 
-        // A managed service that hides its policy has a volatile one by default. A proxy only
-        // lacks the command, but Redis 6.0 looks like one if it forbids that.
-        Ok(match eviction {
+        // A managed service that hides its policy has a volatile one by default. A proxy lacks the
+        // command, or passes on the refusal of such a service.
+        Ok(match policy.eviction {
             Eviction::Never | Eviction::AllKeys => false,
             Eviction::Unknown if may_be_proxy => {
                 let replies = self.engine.query_many(MASTER, vec![eviction::read()]);
                 into_result(replies.await?.pop()).is_err_and(|fault| fault.has_code("NOPERM"))
             }
-            Eviction::Unknown | Eviction::Volatile => true,
+            Eviction::Unknown => true,
+            // Without a limit, a forbidden ledger is no reason to do without the watchdog.
+            Eviction::Volatile => policy.can_evict || self.ledger().is_some(),
         })
     }
 
@@ -158,8 +175,18 @@ impl AdmissionDriver {
         });
         commands.extend(check.iter().flat_map(|check| check.marker.commands()));
 
+        let sent_at = clock::now();
+        let eviction = self.engine.links()[MASTER].policy.eviction;
+        let reads_policy = may_grant && self.engine.links()[MASTER].is_policy_due(sent_at);
+        commands.extend(reads_policy.then(eviction::read));
+
         let mut replies = self.engine.query_many(MASTER, commands).await?;
-        if check.is_some_and(|check| !check.marker.verify(&mut replies)) {
+        if reads_policy {
+            self.engine.handle_policy(MASTER, &mut replies, sent_at);
+        }
+        let link = &self.engine.links()[MASTER];
+        let is_outdated = may_grant && (link.doubts.ledger || link.policy.eviction != eviction);
+        if is_outdated || check.is_some_and(|check| !check.marker.verify(&mut replies)) {
             return Ok(None);
         }
         let found = into_result(replies.pop())?;

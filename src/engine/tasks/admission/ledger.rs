@@ -12,17 +12,19 @@ use crate::engine::client::Command;
 use crate::engine::shared::LockState;
 use crate::master::commands::ledger::{self, Ledger, Tended};
 use crate::master::commands::parse::{self, into_result};
-use crate::master::{Fault, ask, server_time};
+use crate::master::restart::roll::{self, Roll};
+use crate::master::{Fault, FaultKind, ask, server_time};
 use crate::quorum::{Attendance, Channel, Full, Moment};
 use crate::sys::clock;
 use futures_util::future::{OptionFuture, join, join_all};
+use redis::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A ledger that its master can evict.
+/// A ledger on whose age the votes of its master depend.
 #[derive(Clone)]
-pub(super) struct EvictableLedger {
+pub(super) struct DatedLedger {
     pub(super) id: String,
     age: Duration,
     read_at: Moment,
@@ -30,7 +32,7 @@ pub(super) struct EvictableLedger {
     pub(super) attendance: Option<Attendance>,
 }
 
-impl EvictableLedger {
+impl DatedLedger {
     pub(super) fn age(&self, now: Moment) -> Duration {
         self.age.saturating_add(now.since(self.read_at))
     }
@@ -38,12 +40,9 @@ impl EvictableLedger {
 
 impl AdmissionDriver {
     /// The master's ledger, if votes depend on its age. It is created if it is missing.
-    pub(super) async fn open_ledger(
-        &self,
-        master: usize,
-    ) -> Result<Option<EvictableLedger>, Fault> {
+    pub(super) async fn open_ledger(&self, master: usize) -> Result<Option<DatedLedger>, Fault> {
         let known = self.state.borrow().masters[master].ledger.clone();
-        let key = self.engine.links()[master].ledger.evictable_key().cloned();
+        let key = (self.engine.links()[master].ledger.key_with_roll_call()).cloned();
         let is_due = known
             .as_ref()
             .is_none_or(|known| known.attendance.is_some());
@@ -67,7 +66,7 @@ impl AdmissionDriver {
             true => self.count_for_ledger(master, &key, &id, age).await?,
             false => None,
         };
-        Ok(Some(EvictableLedger {
+        Ok(Some(DatedLedger {
             id,
             age,
             read_at,
@@ -106,12 +105,50 @@ impl AdmissionDriver {
         ledger: &Ledger,
         is_first: bool,
     ) {
-        let listed_in = &mut self.state.borrow_mut().known_ids[master].listed_in;
+        let state = &mut *self.state.borrow_mut();
+
+        // A ledger whose roll call is over needs no further round trip.
+        if let Ledger::Kept {
+            found: Some(found),
+            has_ended: true,
+            ..
+        } = ledger
+        {
+            state.masters[master].ledger = Some(DatedLedger {
+                id: found.id.clone(),
+                age: found.age,
+                read_at: clock::now(),
+                attendance: None,
+            });
+        }
+
+        let listed_in = &mut state.known_ids[master].listed_in;
         match ledger {
             // Entering its locks again could undo a forced release.
-            Ledger::Kept { id, .. } if is_first => listed_in.clone_from(id),
+            Ledger::Kept { found, .. } if is_first => *listed_in = found.clone().map(|it| it.id),
             Ledger::Kept { .. } => {}
             Ledger::Unused | Ledger::Unneeded | Ledger::Forbidden(_) => *listed_in = None,
+        }
+    }
+
+    /// The current socket has chosen its `ledger` anew. A roll call may be waiting for this handle.
+    pub(in crate::engine::tasks) fn handle_new_choice(&self, master: usize, ledger: &Ledger) {
+        self.recheck(master);
+        self.handle_ledger(master, ledger, false);
+        self.checks[master].request();
+        if self.engine.core.settings.is_external {
+            self.begin_heartbeats();
+        }
+    }
+
+    /// Suspends the vote for a roll call, if the ledger is not the one whose age admission has judged.
+    pub(in crate::engine::tasks) fn handle_tended(&self, master: usize, tended: Option<Tended>) {
+        let judged = self.state.borrow().masters[master].ledger.clone();
+        if judged
+            .zip(tended)
+            .is_some_and(|(judged, tended)| judged.id != tended.id)
+        {
+            self.recheck_admission(master);
         }
     }
 
@@ -173,17 +210,26 @@ impl AdmissionDriver {
         if let Some(refusal) = ledger.refusal() {
             return Err(refusal.clone());
         }
-        let Some(key) = ledger.evictable_key().filter(|_| has_erased_keys) else {
+        let Some(key) = ledger.key_with_roll_call().filter(|_| has_erased_keys) else {
             return Ok(None);
         };
 
         let read_age = async || {
-            let commands = vec![ledger::read_id(key), ask(&[b"TIME"])];
+            let commands = vec![ledger::read_id(key), ledger::read_end(key), ask(&[b"TIME"])];
             let mut replies = self.engine.query_many(master, commands).await?.into_iter();
-            let created_at = ledger::created_at(&into_result(replies.next())?);
+            let (id, ended) = (into_result(replies.next())?, into_result(replies.next())?);
             let now = server_time(&into_result(replies.next())?);
-            let age = created_at.zip(now);
-            Ok::<_, Fault>(age.map(|(created_at, now)| created_at.until(now)))
+
+            let micros = parse::text(&id).and_then(|id| id.parse().ok());
+            let Some((micros, now)) = micros.zip(now) else {
+                return Ok(None);
+            };
+            let age = ledger::time_of(micros).until(now);
+            if ended != id && self.awaits_holder(master, micros, age).await? {
+                let detail = "its ledger is new, and waits for a holder that has not answered";
+                return Err(Fault::with_detail(FaultKind::NotAdmitted, detail));
+            }
+            Ok(Some(age))
         };
 
         // Any holder would create a missing ledger within a roll call.
@@ -192,5 +238,22 @@ impl AdmissionDriver {
         }
         tokio::time::sleep(self.engine.core.settings.admission.roll_call).await;
         read_age().await
+    }
+
+    /// Whether the roll call of the ledger `id` outlasts its fixed time. A read-only handle needs the
+    /// roll for nothing else, so it asks the ACL only now.
+    async fn awaits_holder(&self, master: usize, id: u64, age: Duration) -> Result<bool, Fault> {
+        let (engine, config) = (&self.engine, self.engine.core.settings.markers.config());
+        if !(config.roll_call..config.quarantine()).contains(&age) {
+            return Ok(false);
+        }
+
+        let roll = Roll::of(engine.endpoints[master].database(), engine.group(master));
+        if engine.query(master, roll.ask_acl()).await? == Value::Int(0) {
+            return Ok(false);
+        }
+        let count = roll.count(Channel::Ledger(id), ledger::time_of(id), &config);
+        let count = roll::attendance(&engine.query_many(master, count).await?);
+        Ok(count.is_some_and(|count| !count.is_complete::<Full>(age, &config)))
     }
 }

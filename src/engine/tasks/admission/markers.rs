@@ -10,7 +10,7 @@ use crate::master::{
     Fault, FaultKind, LINEAGE_KEY, Reason, SCRIPT_KEY, ServerReport, ask, links,
     prefixed_record_of, swap, swapped,
 };
-use crate::quorum::{Moment, RestartPolicy, RivalCheck, RivalVerdict, RunId};
+use crate::quorum::{Eviction, Moment, RestartPolicy, RivalCheck, RivalVerdict, RunId};
 use crate::sys::clock;
 use futures_util::future::try_join;
 use redis::{Cmd, Value};
@@ -227,6 +227,11 @@ impl AdmissionDriver {
     async fn read_server(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
         let may_write = self.engine.core.settings.admission.policy != RestartPolicy::ReadOnly;
 
+        // Only the statistics tell an evicted marker from a flush.
+        let may_be_evicted = self.engine.links()[master].policy.eviction == Eviction::AllKeys
+            && self.state.borrow().remembered[master].membership.is_some();
+        let statistics = statistics || may_be_evicted;
+
         // The write fails only if another client has just changed the marker.
         loop {
             let old = self.read_with_lineage(master, statistics).await?;
@@ -266,8 +271,8 @@ impl AdmissionDriver {
         }
     }
 
-    /// Fills in a missing lineage from the key of this handle's prefix, where a client without the
-    /// shared key has stored it, and copies it to the shared key.
+    /// Fills in a missing lineage from this handle's memory, or from the key of its prefix, where a
+    /// client without the shared key has stored it.
     async fn with_prefixed_lineage(
         &self,
         master: usize,
@@ -283,6 +288,13 @@ impl AdmissionDriver {
             let lineage = snapshot.report.replication_id.clone();
             snapshot.stored[1] = lineage.unwrap_or_default().into();
             return Ok(snapshot);
+        }
+
+        // It was evicted, since the server has not been promoted after this handle last saw it.
+        let lineage = snapshot.process().lineage.filter(|_| is_missing);
+        if lineage.is_some() && self.state.borrow().knows_term(master, &snapshot) {
+            let lineage = snapshot.report.replication_id.clone().unwrap_or_default();
+            return Ok(self.with_lineage(master, snapshot, lineage.into()).await);
         }
         if !is_missing || !self.may_set(master, &key).await {
             return Ok(snapshot);
@@ -300,13 +312,23 @@ impl AdmissionDriver {
             return Ok(snapshot);
         }
 
-        // Without the copy, other prefixes would start a quarantine. If it fails, the next reading tries again.
-        if settings.admission.policy != RestartPolicy::ReadOnly {
+        Ok(self.with_lineage(master, snapshot, lineage).await)
+    }
+
+    /// Stores a `lineage` that is missing, for which other clients would start a quarantine. If that
+    /// fails, the next reading tries again.
+    async fn with_lineage(
+        &self,
+        master: usize,
+        mut snapshot: Snapshot,
+        lineage: Vec<u8>,
+    ) -> Snapshot {
+        if !self.is_read_only() {
             let copy = ask(&[b"SET", &snapshot.keys[1], &lineage, b"NX"]);
             drop(self.engine.query(master, copy).await);
         }
         snapshot.stored[1] = lineage;
-        Ok(snapshot)
+        snapshot
     }
 
     /// Reads with the compare-and-set script, which also shows whether the ACL would allow a write.

@@ -29,8 +29,8 @@ use super::TaskContext;
 use crate::engine::client::{Link, Voter};
 use crate::engine::shared::until;
 use crate::master::restart::snapshot::Snapshot;
-use crate::master::{AdmissionCheck, Fault, FaultKind, LEDGER_KEY};
-use crate::quorum::{Marker, MarkerState, Moment, Order, RestartPolicy, Write};
+use crate::master::{AdmissionCheck, Fault, FaultKind, MarkerCheck};
+use crate::quorum::{Eviction, Marker, MarkerState, Moment, Order, RestartPolicy, Write};
 use crate::sys::{clock, lock};
 use checks::Checks;
 use futures_util::StreamExt;
@@ -100,6 +100,15 @@ impl AdmissionDriver {
         self.is_stopping.set(true);
     }
 
+    /// Asks the masters again whose refusals were not followed up while the handle was idle.
+    pub(super) fn handle_end_of_idleness(&self) {
+        for master in 0..self.checks.len() {
+            if self.state.borrow().awaits_operator(master) {
+                self.recheck_admission(master);
+            }
+        }
+    }
+
     pub(super) fn handle_disconnected(&self, master: usize) {
         self.update(|state| {
             state.remembered[master].handle_restored(false);
@@ -114,7 +123,7 @@ impl AdmissionDriver {
         self.admission(master)?;
         let state = self.state.borrow();
         let snapshot = state.snapshot(master)?;
-        let (mut marker, links) = snapshot.expectations();
+        let (mut marker, links) = self.expectations(master, snapshot);
 
         // The handle of an external lock sets no key, so no `READONLY` tells it of a demotion.
         let settings = &self.engine.core.settings;
@@ -124,10 +133,20 @@ impl AdmissionDriver {
             || snapshot.report.replicated;
         marker.replication_id.take_if(|_| !may_fail_over);
 
+        let key = self.engine.links()[master].ledger.evictable_key().cloned();
         let ledger = state.masters[master].ledger.as_ref();
-        let key = || self.engine.group(master).key(LEDGER_KEY).into();
-        marker.ledger = ledger.map(|ledger| (key(), ledger.id.clone()));
+        marker.ledger = key.zip(ledger.map(|ledger| ledger.id.clone()));
         Some(AdmissionCheck::new(marker, links, &self.new_links[master]).into())
+    }
+
+    /// What `snapshot` lets the master be checked against. Reading a key also delays its eviction.
+    fn expectations(&self, master: usize, snapshot: &Snapshot) -> (MarkerCheck, Option<Vec<u64>>) {
+        let (mut check, links) = snapshot.expectations();
+        if self.engine.links()[master].policy.eviction == Eviction::AllKeys {
+            check.records = snapshot.keys[1..].to_vec();
+            check.needs_records = !snapshot.is_group;
+        }
+        (check, links)
     }
 
     /// A check that the master still has its current admission.
@@ -255,9 +274,14 @@ impl AdmissionDriver {
 
     /// Starts the operations that are due, and returns when to check again.
     fn poll_orders(&self, state: &mut State, start: impl Fn(usize, u64, Order)) -> Moment {
-        let now = clock::now();
+        let (now, is_idle) = (clock::now(), self.engine.is_idle());
         let links = self.engine.links();
-        links.iter().for_each(|link| state.handle_time(link, now));
+        let retries = |state: &State, master| !(is_idle && state.awaits_operator(master));
+        for link in links.iter() {
+            if retries(state, link.index) {
+                state.handle_time(link, now);
+            }
+        }
 
         let all_tried = !links.iter().any(Link::is_starting);
         let mut idle = all_tried;
@@ -271,7 +295,8 @@ impl AdmissionDriver {
         }
         self.idle.set(idle);
 
-        let retries = state.masters.iter().filter_map(|entry| entry.retry);
+        let retried = (0..state.masters.len()).filter(|master| retries(state, *master));
+        let retries = retried.filter_map(|master| state.masters[master].retry);
         let due = retries.chain(state.machine.next_due(now)).min();
         due.unwrap_or(Moment::MAX)
     }

@@ -1,8 +1,7 @@
 //! Asks a server for the script that identifies its process; `quorum/admission/identity.rs` explains it.
 
 use super::AdmissionDriver;
-use crate::master::commands::parse;
-use crate::master::restart::script::{self, ScriptEvidence};
+use crate::master::restart::script::{ScriptCache, ScriptEvidence};
 use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, SCRIPT_KEY, ask, swap, swapped};
 use crate::quorum::{Identity, RestartPolicy};
@@ -24,16 +23,16 @@ impl AdmissionDriver {
             return Ok(snapshot);
         }
 
-        snapshot.script = match self.read_script(master, &snapshot).await {
-            Err(fault) if fault.is_unsupported() => {
-                if snapshot.report.run_id.is_none() {
-                    snapshot.refusal = snapshot.report.refusal.clone();
-                    snapshot.refusal = snapshot.refusal.map(|fault| fault.explained(UNIDENTIFIED));
-                }
-                ScriptEvidence::default()
-            }
-            result => result?,
+        let cache = self.engine.links()[master].scripts;
+        let (evidence, blind_spot) = match self.read_script(master, &snapshot, cache).await {
+            Err(fault) if fault.is_unsupported() => (ScriptEvidence::default(), Some(UNIDENTIFIED)),
+            result => (result?, cache.blind_spot()),
         };
+        if let Some(blind_spot) = blind_spot.filter(|_| snapshot.report.run_id.is_none()) {
+            let refusal = snapshot.report.refusal.clone();
+            snapshot.refusal = refusal.map(|fault| fault.explained(blind_spot));
+        }
+        snapshot.script = evidence;
         snapshot.identify(self.engine.core.settings.markers, membership);
 
         // A user with `INFO` has written the marker. If this fails, the next reading tries again.
@@ -44,7 +43,7 @@ impl AdmissionDriver {
                 .await
                 .unwrap_or(false)
         {
-            snapshot.script.has_recorded = Some(true);
+            (snapshot.script.has_recorded, snapshot.script.is_replicated) = (Some(true), false);
         }
         Ok(snapshot)
     }
@@ -53,6 +52,7 @@ impl AdmissionDriver {
         &self,
         master: usize,
         snapshot: &Snapshot,
+        cache: ScriptCache,
     ) -> Result<ScriptEvidence, Fault> {
         let engine = &self.engine;
         let key = engine.group(master).key(SCRIPT_KEY);
@@ -79,22 +79,28 @@ impl AdmissionDriver {
         }
 
         let recorded = recorded.filter(|_| has_recorded == Some(true));
-        let mut loaded = recorded.or(known.filter(|_| has_known == Some(true)));
+        let is_replicated = recorded.as_ref().is_some_and(|it| cache.has_replicated(it));
+        let known = known.filter(|_| has_known == Some(true));
+        let mut candidates = recorded.into_iter().chain(known);
+        let mut loaded = candidates.find(|hash| !cache.has_replicated(hash));
 
         let identity = Identity {
             has_recorded_script: has_recorded,
             ..snapshot.identity()
         };
         let may_write = engine.core.settings.admission.policy != RestartPolicy::ReadOnly;
-        if loaded.is_none() && identity.needs_record() && may_write {
-            let reply = engine.query(master, script::load()).await?;
-            loaded = parse::bytes(&reply).map(<[u8]>::to_vec);
+        if loaded.is_none() && (identity.needs_record() || is_replicated) && may_write {
+            let (load, hash) = cache.load();
+            engine.query(master, load).await?;
+            loaded = Some(hash);
         }
 
         Ok(ScriptEvidence {
             loaded,
             has_recorded,
             lacks_known: has_known == Some(false),
+            is_replicated,
+            may_outlive: cache != ScriptCache::Lost,
         })
     }
 

@@ -2,7 +2,7 @@
 //!
 //! It does no I/O, so a dry run or a relayed reading can have one of its own.
 
-use super::ledger::EvictableLedger;
+use super::ledger::DatedLedger;
 use crate::engine::client::{Link, Voter};
 use crate::master::restart::repair::admission_of;
 use crate::master::restart::snapshot::Snapshot;
@@ -54,7 +54,7 @@ pub(super) struct Master {
     pub(super) retry: Option<Moment>,
     /// The result of the latest operation.
     pub(super) latest: Option<Result<Snapshot, Fault>>,
-    pub(super) ledger: Option<EvictableLedger>,
+    pub(super) ledger: Option<DatedLedger>,
     /// The replies from the socket's handshake, until the first reading has taken them.
     pub(super) first_reading: Vec<Value>,
 }
@@ -87,11 +87,16 @@ impl State {
     /// Adds what this handle knows. The servers of external locks are often caches, whose flushes
     /// must be cheap under any ACL.
     fn observe(&self, master: usize, snapshot: &Snapshot) -> Observation {
-        let known = self.known_ids[master].process;
         let mut seen = snapshot.observation();
-        seen.is_known_term = known.is_some_and(|known| snapshot.process().continues(&known));
+        seen.is_known_term = self.knows_term(master, snapshot);
         seen.are_holders_subscribed |= self.is_external;
         seen
+    }
+
+    /// Whether `snapshot` is of a process that this handle has seen as a member, in the same term.
+    pub(super) fn knows_term(&self, master: usize, snapshot: &Snapshot) -> bool {
+        let known = self.known_ids[master].process;
+        known.is_some_and(|known| snapshot.process().continues(&known))
     }
 
     /// The roll call in which keys may be put back, by the latest reading.
@@ -284,6 +289,11 @@ impl State {
             _ if self.forbids_lineage(master) => Some(now.plus(INVALID_RETRY_AFTER)),
             _ => None,
         };
+    }
+
+    /// Whether the master has answered with something that only an operator can fix.
+    pub(super) fn awaits_operator(&self, master: usize) -> bool {
+        self.masters[master].retry.is_some() && self.machine.view(master).known != Known::Away
     }
 
     pub(super) fn handle_time(&mut self, link: &Link, now: Moment) {

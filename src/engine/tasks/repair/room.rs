@@ -96,8 +96,7 @@ impl Repairs {
 
     /// The counts of the database that we use on `master`, unless that is empty.
     pub(super) async fn key_counts(&self, master: usize) -> Result<Option<KeyCounts>, Fault> {
-        let server = self.engine.endpoints[master].server();
-        let database = server.map_or(0, |server| server.info.redis_settings().db());
+        let database = self.engine.endpoints[master].database();
         Ok(databases(&self.section(master, "keyspace").await?).remove(&database))
     }
 

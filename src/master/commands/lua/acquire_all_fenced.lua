@@ -14,6 +14,7 @@ for i=1,n do
 end
 local counters = {}
 for i=1,n do
+  if ARGV[3] then redis.pcall('SET',KEYS[n+i],ARGV[3],'NX') end
   local count = redis.pcall('INCR',KEYS[n+i])
   if type(count)=='table' then return abort(n, count) end
   if count<1 or count>=2^53 then return abort(n, redis.error_reply('ERR the fencing counter has run out')) end

@@ -7,6 +7,11 @@ local now = math.floor(micros / 1000)
 -- A server that is out of memory accepts this write, and then lets the script finish.
 redis.call('HDEL', ledger, '')
 
+-- A ledger that clients have done without lacks their locks, like a new one.
+if ARGV[1] and redis.call('HDEL', ledger, 'quorumlock:bypassed') == 1 then
+  redis.call('HDEL', ledger, 'quorumlock:since')
+end
+
 -- After the clock has gone back, the ledger counts as new.
 local since = math.min(tonumber(redis.call('HGET', ledger, 'quorumlock:since')) or micros, micros)
 local id = string.format('%.0f', since)

@@ -318,6 +318,8 @@ fn the_copy_of_an_earlier_record_hides_no_eviction() {
             set(world.server_of(0), RECORD, earlier.start.time.as_millis());
             evict_record(world, &[1, 2]);
 
+            // A repair fails if its handle has to follow the new policy meanwhile.
+            let redlock = connect(world, builder(world)).await;
             match is_repair {
                 true => drop(redlock.repair_masters().await.unwrap()),
                 false => assert_eq!(claim(&redlock, earlier).await, Some(PeriodState::Done)),

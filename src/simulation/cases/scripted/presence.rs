@@ -308,3 +308,56 @@ fn a_rejected_trace_is_repeated() {
         assert!(pause_of_others(world).await >= LONG_TTL);
     });
 }
+
+fn caches() -> Plan {
+    Plan {
+        eviction: Some("allkeys-lru"),
+        ..long_locks(3)
+    }
+}
+
+/// The fault that removes a marker leaves the statistics alone.
+fn count_an_eviction(world: &World<'_>, master: usize) {
+    let server = world.server_of(master);
+    super::set(server, "page", 1);
+    server.fill(|key, _| key == b"page");
+}
+
+/// The client notices each loss by itself, while the other masters are still members.
+#[test]
+fn markers_that_are_evicted_in_turn_cost_roll_calls() {
+    passes_with(&caches(), async |world| {
+        let redlock = connect(world, builder(world)).await;
+        for master in 0..3 {
+            count_an_eviction(world, master);
+            inject(world, Kind::Evict(master), 0);
+            sleep(1).await;
+
+            let began = now();
+            drop(acquire(&redlock, "b").await);
+            assert!(now() - began < ROLL_CALL + TIMEOUT, "{} ms", now() - began);
+            sleep(MOMENT).await;
+        }
+    });
+}
+
+#[test]
+fn losses_in_turn_give_a_frozen_holder_no_rival() {
+    for loss in [Kind::Flush, Kind::Evict] {
+        passes_with(&caches(), async |world| {
+            let rival = newcomer(world);
+            super::until_all_vote(world, &rival).await;
+            let (_redlock, guard) = holder(world).await;
+            inject(world, FROZEN, 2 * LONG_TTL);
+
+            for master in 0..3 {
+                count_an_eviction(world, master);
+                inject(world, loss(master), 0);
+                sleep(1).await;
+                rival.lock("a").try_acquire().await.unwrap_err();
+            }
+            drop(acquire(&rival, "a").await);
+            assert!(!guard.is_held());
+        });
+    }
+}

@@ -9,9 +9,12 @@ use crate::simulation::plan::{FOREVER, Fault, Kind, Plan, Replicated, TTL};
 use crate::simulation::time::{now, sleep, span};
 use crate::simulation::world::Settings;
 
+/// After a minute without a request, a client no longer counts the replicas.
+const MINUTE: u64 = 60_000;
+
 #[test]
-fn a_client_leaves_an_old_primary_before_its_successor_votes() {
-    for replicas in [1, 2] {
+fn a_client_takes_no_lock_from_an_old_primary_once_its_successor_votes() {
+    for (replicas, idle_for) in [(1, 0), (2, 0), (1, MINUTE), (2, MINUTE)] {
         let group = Some(Replicated {
             topology: Topology::Single,
             replicas,
@@ -21,6 +24,7 @@ fn a_client_leaves_an_old_primary_before_its_successor_votes() {
         passes_with(
             &Plan {
                 group,
+                duration: 2 * MINUTE,
                 ..masters(1)
             },
             async |world| {
@@ -32,6 +36,7 @@ fn a_client_leaves_an_old_primary_before_its_successor_votes() {
                 let acquire =
                     async |name| redlock.lock(name).ttl(span(TTL)).acquire().await.unwrap();
                 drop(acquire("a").await);
+                sleep(idle_for).await;
 
                 let failover = Fault(Kind::Failover(PROMOTED, 0), now(), FOREVER);
                 world.faults.add(failover, None);
@@ -41,7 +46,7 @@ fn a_client_leaves_an_old_primary_before_its_successor_votes() {
 
                 // No other client connects, so only this one can have written the new marker.
                 sleep(TTL / 2).await;
-                assert!(world.marker(0).is_some());
+                assert_eq!(world.marker(0).is_some(), idle_for == 0);
 
                 let _guard = acquire("b").await;
                 let has_key = |server: usize| world.servers[server].string(b"b").is_some();

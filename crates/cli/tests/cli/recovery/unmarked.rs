@@ -12,7 +12,10 @@ fn operator(urls: Vec<String>) -> Shell {
 }
 
 fn client(urls: Vec<String>) -> Shell {
-    operator(urls).with("RESTARTS", "off")
+    // A counter that starts at the clock would hide one that the repair has missed.
+    operator(urls)
+        .with("RESTARTS", "off")
+        .with("FENCE_JUMP", "off")
 }
 
 /// Creates a user with these ACL rules, and returns its URLs.

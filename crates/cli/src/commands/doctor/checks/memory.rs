@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumlock::__private::Eviction;
+use quorumlock::__private::{Eviction, MemoryPolicy};
 use quorumlock::Restarts;
 
 use super::fences;
@@ -10,7 +10,7 @@ use crate::commands::doctor::findings::{Finding, group_equal, on, unknown, unrep
 use crate::commands::doctor::readings::{Deployment, Fsync, Info, Server, UnexpiringKeys};
 use crate::output::names;
 
-const SET_NOEVICTION: &str = "CONFIG SET maxmemory-policy noeviction, and the same in the server's configuration file. A managed service has this setting in its console.";
+const SET_NOEVICTION: &str = "Wait until nothing has been evicted for the maximum TTL, since clients then drop the ledger. Then CONFIG SET maxmemory-policy noeviction, and the same in the server's configuration file. A managed service has this setting in its console.";
 /// A new policy on the running server would hide from new clients that counters and records are gone.
 const RESTART_WITH_NOEVICTION: &str = "Set maxmemory-policy noeviction in the server's configuration file, and restart it. Do not change the policy of the running server, or tokens and jobs can repeat. See 'After an eviction' in docs/periodic.md.";
 
@@ -25,9 +25,9 @@ pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
 
     let evicting = deployment.with_info().filter_map(|(index, server, info)| {
         let policy = info.get("maxmemory_policy")?;
-        let eviction = Eviction::of(Some(policy), info.number("maxmemory"));
+        let can_evict = MemoryPolicy::of(Some(policy), info.number("maxmemory")).can_evict;
         let case = (policy.to_owned(), server.diagnosis.keeps_ledger);
-        eviction.is_certain().then_some((index, case))
+        can_evict.then_some((index, case))
     });
     for (indices, (policy, keeps_ledger)) in group_equal(evicting) {
         let what = format!(
@@ -38,7 +38,7 @@ pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
             true => Finding::warning("eviction", &indices, what),
             false => Finding::danger("eviction", &indices, what),
         };
-        let eviction = Eviction::of(Some(&policy), None);
+        let eviction = Eviction::of(Some(&policy));
         let fix = match eviction {
             Eviction::AllKeys => RESTART_WITH_NOEVICTION,
             _ => SET_NOEVICTION,
@@ -56,6 +56,8 @@ pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
         };
         findings.push(finding.with_advice(why, fix));
     }
+
+    findings.extend(exposure_to_a_limit(deployment));
 
     let evicted = deployment.with_info().filter(|(_, _, info)| {
         let policy = info.get("maxmemory_policy");
@@ -76,6 +78,25 @@ pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
         findings.push(Finding::ok("eviction", "Eviction is disabled."));
     }
     findings
+}
+
+/// Warns of masters without a ledger, which only the lack of a limit keeps from evicting.
+fn exposure_to_a_limit(deployment: &Deployment) -> Option<Finding> {
+    let exposed = deployment.with_info().filter(|(_, server, info)| {
+        let policy = MemoryPolicy::of(info.get("maxmemory_policy"), info.number("maxmemory"));
+        policy.eviction.is_certain() && !policy.can_evict && !server.diagnosis.keeps_ledger
+    });
+    let exposed = Vec::from_iter(exposed.map(|(index, ..)| index));
+    exposed.first()?;
+
+    let what = format!(
+        "A memory limit would evict keys {}.",
+        on(deployment, &exposed)
+    );
+    Some(Finding::warning("eviction", &exposed, what).with_advice(
+        "This client keeps no ledger there, so setting maxmemory could give a lock a second holder.",
+        SET_NOEVICTION,
+    ))
 }
 
 /// Warning threshold, as a percentage of `maxmemory`.

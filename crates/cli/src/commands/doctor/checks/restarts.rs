@@ -222,7 +222,7 @@ pub(super) fn unwatched(deployment: &Deployment) -> Vec<Finding> {
         );
         Finding::warning("restarts", &indices, what).with_advice(
             "If it keeps its marker but loses a lock, as with a snapshot or a failover, that lock can get a second holder.",
-            "Allow +info and ~quorumlock:lineage, or else +script|load +script|exists and ~quorumlock:script. If the server lacks those, keep it down for the maximum TTL at each restart.",
+            "Allow +info and ~quorumlock:lineage, or else +script|load +script|exists and ~quorumlock:script, which are enough only on Redis 7 or later and on Valkey. Otherwise keep clients away for the maximum TTL after each restart or failover. On Redis 6, the first client with INFO quarantines a server that was ever promoted.",
         )
     };
     causes(deployment, Membership::Unwatched)

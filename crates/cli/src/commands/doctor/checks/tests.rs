@@ -221,7 +221,10 @@ fn without_a_ledger_it_is_a_danger_unless_memory_is_known_to_be_unlimited() {
             "maxmemory_policy:volatile-lru\nmaxmemory:",
             &[Level::Danger],
         ),
-        ("maxmemory_policy:volatile-lru\nmaxmemory:0", &[Level::Ok]),
+        (
+            "maxmemory_policy:volatile-lru\nmaxmemory:0",
+            &[Level::Warning],
+        ),
         ("maxmemory_policy:\nmaxmemory:", &[Level::Unknown]),
         (
             "maxmemory_policy:\nevicted_keys:4",
