@@ -5,6 +5,7 @@
 
 pub use crate::config::text::{check_prefix, unquote};
 pub use crate::engine::{Confirmation, Recollection, Relayed, Ruling};
+pub use crate::error::retry_after;
 pub use crate::lock::ExternalLock;
 #[cfg(feature = "durations")]
 pub use crate::lock::settings;
@@ -18,6 +19,10 @@ pub use crate::postgres::front_ends::*;
 pub use crate::postgres::listing::{ListedLock, Listing, list_locks};
 pub use crate::quorum::eviction::{Eviction, MemoryPolicy};
 pub use crate::telemetry::{categories_warning, samples};
+
+use crate::quorum::Moment;
+use crate::quorum::wait::quarantine::EarlyFailure;
+use std::time::Duration;
 
 /// Makes a handle ignore the ledger. That is for one that takes no locks, or whose locks other code may
 /// release with a bare `DEL`, which would leave their entries.
@@ -39,8 +44,36 @@ pub fn for_external_locks(mut builder: crate::Builder) -> crate::Builder {
     builder
 }
 
+/// Makes a request use all of its wait, even if a quarantine will outlast that.
+pub fn without_early_failure(mut lock: crate::any::Lock) -> crate::any::Lock {
+    match &mut lock {
+        crate::any::Lock::Redlock(lock) => lock.may_fail_early = false,
+        #[cfg(feature = "postgres")]
+        crate::any::Lock::Postgres(lock) => lock.forbid_early_failure(),
+    }
+    lock
+}
+
+/// What is left of the quarantine, if that is the `fault`.
+pub fn quarantine_left(fault: &crate::Fault) -> Option<Duration> {
+    Some(crate::sys::clock::now().until(fault.quarantine_end?))
+}
+
+/// For a caller that makes its own attempts: whether to end a `wait` of which `waited` has passed and
+/// `left` remains, because a quarantine goes on for `quarantine`.
+pub fn should_fail_early(
+    wait: Duration,
+    waited: Duration,
+    left: Duration,
+    quarantine: Duration,
+) -> bool {
+    let now = Moment::ZERO.plus(waited);
+    let due = EarlyFailure::of(wait, Moment::ZERO).due(Some(now.plus(quarantine)), now.plus(left));
+    due.is_some_and(|due| due <= now)
+}
+
 /// How long a lock has been held, once that is a whole TTL.
-pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<std::time::Duration> {
+pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<Duration> {
     let now = crate::sys::clock::now();
     let age = match guard {
         crate::any::Guard::Redlock(guard) => guard.state().trace.age_past_ttl(now),

@@ -6,7 +6,9 @@ pub(crate) mod names;
 use crate::answer::{Answer, MasterAnswer};
 use crate::config::ConfigError;
 use crate::master::{Fault, Holder, Keys};
+use crate::quorum::wait::quarantine::retry_at;
 use crate::quorum::{BadInput, Loss};
+use crate::sys::clock;
 use names::Resources;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -222,6 +224,11 @@ impl Error {
         self
     }
 
+    /// Explains why a wait has ended early.
+    pub(crate) fn outlasted_by_quarantine(self) -> Self {
+        self.because("the quarantine would outlast the wait")
+    }
+
     fn text(kind: ErrorKind, text: impl AsRef<str>) -> Self {
         Self::new(
             kind,
@@ -358,6 +365,15 @@ impl Error {
         }
     }
 
+    /// The time from now until enough quarantines have ended for a quorum, if they refused the request.
+    ///
+    /// It is `None` for every other cause, such as a holder, masters that are down or a roll call, and
+    /// zero once that moment has passed. For a `Retry-After` header, round it up to whole seconds.
+    pub fn retry_after(&self) -> Option<Duration> {
+        retry_after(self.0.masters.iter().map(MasterAnswer::answer))
+            .filter(|_| self.is_unreachable())
+    }
+
     /// Whether a quorum came too late for the TTL.
     pub fn is_too_slow(&self) -> bool {
         self.0.kind == ErrorKind::TooSlow
@@ -429,6 +445,18 @@ impl Error {
             .filter(|master| wanted(master.answer()))
             .count()
     }
+}
+
+/// As [`Error::retry_after`], from the answers of all masters.
+pub fn retry_after<'a>(answers: impl ExactSizeIterator<Item = &'a Answer>) -> Option<Duration> {
+    let masters = answers.len();
+    let faults = Vec::from_iter(answers.filter_map(|answer| match answer {
+        Answer::Failed(fault) => Some(fault),
+        Answer::Granted | Answer::Denied | Answer::Unanswered => None,
+    }));
+
+    let ends = faults.iter().filter_map(|fault| fault.quarantine_end);
+    retry_at(masters, faults.len(), ends.collect()).map(|at| clock::now().until(at))
 }
 
 /// Matches `Display`, because `main` and `unwrap` print this form. `{:#?}` shows the fields.

@@ -293,6 +293,7 @@ fn hint(fault: &Fault) -> Option<&'static str> {
 mod tests {
     use super::*;
     use crate::master::{Keys, MasterAddress, QuarantineCause};
+    use crate::quorum::Moment;
 
     #[test]
     fn only_local_masters_get_the_hint_for_development() {
@@ -308,7 +309,7 @@ mod tests {
         ] {
             let answers = urls.split(' ').enumerate().map(|(index, url)| {
                 let (_, shown) = MasterAddress::from(url).resolve().unwrap();
-                let fault = Fault::quarantined(QuarantineCause::Restart, "");
+                let fault = Fault::quarantined(Some(QuarantineCause::Restart), Moment::MAX, "");
                 MasterAnswer::new(index, &shown.into(), Answer::Failed(fault))
             });
             let error = Error::of_masters(

@@ -7,6 +7,7 @@ use crate::engine::{DisabledFeature, Lookup, Mailbox, Subscription};
 use crate::error::{Error, ErrorKind};
 use crate::master::commands::holder;
 use crate::master::{FaultKind, Holder, Key, Keys};
+use crate::quorum::wait::quarantine::EarlyFailure;
 use crate::quorum::{Fence, bounded_name};
 use crate::sys::clock;
 use crate::sys::fork::leak_on_fork;
@@ -83,6 +84,7 @@ impl Election {
             return Err(error);
         }
         if self.wait.is_some() {
+            lock.may_fail_early = EarlyFailure::applies_to(limit);
             lock = lock.wait(limit.saturating_sub(clock::now().since(began).min(limit / 2)));
         }
         lock.acquire().await.map(Leadership)

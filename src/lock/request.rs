@@ -24,6 +24,8 @@ pub struct Lock {
     /// `None` selects the default.
     pub(super) ttl: Option<Duration>,
     wait_policy: WaitPolicy,
+    /// Cleared for the command, and for what is left of a long wait: no quarantine shortens those.
+    pub(crate) may_fail_early: bool,
     min_validity: Duration,
     watchdog: bool,
     max_hold: Option<Duration>,
@@ -45,6 +47,7 @@ impl Lock {
             resources,
             ttl: None,
             wait_policy: WaitPolicy::Forever,
+            may_fail_early: true,
             min_validity: Duration::ZERO,
             watchdog: true,
             max_hold: None,
@@ -73,8 +76,8 @@ impl Lock {
     /// maximum TTL, 60 s by default, so even a free lock can take that long.
     ///
     /// # Errors
-    /// - [`ErrorKind::GaveUp`]: the [`wait`](Self::wait) timed out; the error describes the
-    ///   conflict.
+    /// - [`ErrorKind::GaveUp`]: the [`wait`](Self::wait) timed out, or a quarantine would outlast
+    ///   it; the error describes the conflict.
     /// - [`ErrorKind::Held`], [`ErrorKind::Unreachable`], [`ErrorKind::TooSlow`]: as
     ///   [`try_acquire`](Self::try_acquire), for a wait of zero.
     /// - [`ErrorKind::Unreachable`]: also without waiting, if permanent errors (missing
@@ -149,7 +152,7 @@ impl Lock {
                 Box::pin(acquisition.try_together()).await
             }
             WaitPolicy::Once => Box::pin(acquisition.try_once()).await,
-            policy => acquisition.wait(policy).await,
+            policy => acquisition.wait(policy, self.may_fail_early).await,
         };
 
         let state = acquired.inspect_err(|error| trace.failed(error))?;
@@ -201,6 +204,9 @@ impl Lock {
     ///
     /// The roll call of new or emptied masters does not count, up to 6 s with the default settings.
     /// One that goes on for a frozen holder or a detached lock does.
+    ///
+    /// A wait of at most 15 s fails after about a second if restarted masters are certain to grant
+    /// nothing before it ends. [`Error::retry_after`] then says when they will.
     ///
     /// This locks nothing yet: it returns the request, to [`acquire`](Self::acquire) or run.
     ///

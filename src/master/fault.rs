@@ -20,7 +20,7 @@ use crate::config::credentials::CredentialsCache;
 use crate::config::{
     INVALID_PEER, explain_tls_alert, explain_tls_error, is_out_of_date, without_verifier_prefix,
 };
-use crate::quorum::{ErrorClass, Vote};
+use crate::quorum::{ErrorClass, Moment, Vote};
 use crate::sys::{clock, limit};
 use std::error::Error;
 use std::sync::Arc;
@@ -246,6 +246,8 @@ pub struct Fault {
     kind: FaultKind,
     reason: Option<Reason>,
     cause: Option<QuarantineCause>,
+    /// When its quarantine ends, if that is the fault.
+    pub(crate) quarantine_end: Option<Moment>,
     /// It is not admitted only because the client is still reading the markers.
     is_pending: bool,
     /// The client is out of threads or descriptors, so the server is not to blame.
@@ -263,6 +265,7 @@ impl Fault {
             kind,
             reason: None,
             cause: None,
+            quarantine_end: None,
             is_pending: false,
             is_client_limit: false,
             #[cfg(feature = "postgres")]
@@ -279,9 +282,10 @@ impl Fault {
         }
     }
 
-    pub(crate) fn quarantined(cause: QuarantineCause, detail: &str) -> Self {
+    pub(crate) fn quarantined(cause: Option<QuarantineCause>, end: Moment, detail: &str) -> Self {
         Self {
-            cause: Some(cause),
+            cause,
+            quarantine_end: Some(end),
             ..Self::with_detail(FaultKind::Quarantined, detail)
         }
     }

@@ -33,6 +33,7 @@ impl Lock {
             fenced: false,
             ttl: Duration::from_secs(30),
             wait: Duration::MAX,
+            may_fail_early: true,
             min_validity: Duration::ZERO,
             max_hold: None,
             on_refusal: None,
@@ -45,6 +46,11 @@ impl Lock {
     pub(crate) fn unsupported(mut self, option: &'static str) -> Self {
         self.request.unsupported = Some(option);
         self
+    }
+
+    /// Makes the request use all of its wait, even if a quarantine will outlast that.
+    pub(crate) fn forbid_early_failure(&mut self) {
+        self.request.may_fail_early = false;
     }
 
     /// Names the requesting task or thread, for a binding that polls with wakers of its own.
@@ -77,6 +83,9 @@ impl Lock {
     }
 
     /// Limits the wait for the lock; zero tries once.
+    ///
+    /// A wait of at most 15 s fails after about a second if the server's restart quarantine will
+    /// outlast it. [`Error::retry_after`] then says when that ends.
     ///
     /// This locks nothing yet: it returns the request, to [`acquire`](Self::acquire) or run.
     pub fn wait(mut self, at_most: Duration) -> Self {
@@ -123,7 +132,8 @@ impl Lock {
     /// Bind the guard to a name, such as `_guard`. `let _ = …` releases it at once.
     ///
     /// # Errors
-    /// - [`GaveUp`](crate::ErrorKind::GaveUp): the limit set by [`wait`](Self::wait) passed.
+    /// - [`GaveUp`](crate::ErrorKind::GaveUp): the limit set by [`wait`](Self::wait) passed, or
+    ///   the quarantine would outlast it.
     /// - [`Held`](crate::ErrorKind::Held): the wait is zero and the lock is taken.
     /// - [`Unreachable`](crate::ErrorKind::Unreachable): the server rejects the login, database or
     ///   statement; or the wait is zero and the server cannot be reached.

@@ -3,7 +3,9 @@
 use crate::refused::disguise;
 use crate::support::{eventually, secs};
 use crate::{client, ms};
-use quorumlock::__private::list_locks;
+use futures_util::future::join_all;
+use quorumlock::__private::{list_locks, without_early_failure};
+use quorumlock::Error;
 use quorumlock::postgres::Locks;
 use quorumlock_masters::{Database, Postgres, Relay, Stopwatch};
 use std::time::Duration;
@@ -58,6 +60,52 @@ async fn assert_quarantine(
 async fn the_default_quarantine_lasts_thirty_seconds() {
     let just_restarted = [("checkpointer", "0"), ("walwriter", "0")];
     assert_quarantine(&disguise(PROMOTED), "", &just_restarted, secs(30)).await;
+}
+
+/// A handle on a server whose quarantine has just begun.
+async fn quarantined(database: &Database, max_ttl: &str) -> Locks {
+    let promotion = "INSERT INTO processes VALUES ('walwriter', now())";
+    database.sql(promotion).unwrap();
+    Locks::connect(url(database, max_ttl)).await.unwrap()
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn short_waits_fail_early_in_a_quarantine_even_behind_a_long_one() {
+    let database = disguise(PROMOTED);
+    let locks = quarantined(&database, "1h").await;
+    let is_hour =
+        |error: &Error| (secs(3_500)..=secs(3_600)).contains(&error.retry_after().unwrap());
+    assert!(is_hour(&locks.lock("job").try_acquire().await.unwrap_err()));
+    assert!(is_hour(&locks.holders("job").await.unwrap_err()));
+
+    let short = async |name| {
+        let watch = Stopwatch::start();
+        let error = locks.lock(name).wait(secs(15)).acquire().await.unwrap_err();
+        assert!((secs(1)..secs(10)).contains(&watch.elapsed()), "{error}");
+        assert!(error.is_wait_timeout() && error.is_unreachable() && is_hour(&error));
+    };
+    let crowd = async {
+        short("other").await;
+        join_all(std::iter::repeat_n("job", 1_000).map(short)).await;
+    };
+
+    // Neither a long wait nor that of the command ends early.
+    let command = without_early_failure(locks.lock("job").wait(secs(15)).into());
+    tokio::select! {
+        biased;
+        result = locks.lock("job").wait(secs(16)).acquire() => panic!("{result:?}"),
+        result = command.acquire() => panic!("{result:?}"),
+        () = crowd => {}
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_short_wait_outlasts_a_shorter_quarantine() {
+    let database = disguise(PROMOTED);
+    let locks = quarantined(&database, "3s").await;
+    drop(locks.lock("job").wait(secs(15)).acquire().await.unwrap());
 }
 
 #[tokio::test]

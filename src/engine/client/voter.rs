@@ -70,7 +70,7 @@ impl Voter {
                          `quorumlock masters admit`",
                     );
                 }
-                return Err(Fault::quarantined(self.cause, &detail));
+                return Err(Fault::quarantined(Some(self.cause), end, &detail));
             }
             Verdict::Counts | Verdict::Unwatched | Verdict::QuarantinedUntil(_) => return Ok(()),
             Verdict::Undecided { .. } if let Some(postponed) = self.postponed => (

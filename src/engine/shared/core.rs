@@ -46,6 +46,8 @@ pub(crate) struct Core {
     pub(in crate::engine) verdicts: Mutex<Vec<Verdict>>,
     /// The time spent in roll calls, as the client last published it.
     roll_calls: Mutex<RollCallClock>,
+    /// Until when quarantines alone rule out a quorum, by those verdicts.
+    quarantine_end: Mutex<Option<Moment>>,
     /// The external locks that the engine has yet to count among its holds, each with its grant.
     pub(in crate::engine) untracked: Mutex<Vec<(Moment, Weak<LockState>)>>,
     /// Whether the handle stays subscribed for now, so that the end of an external lock need not wake it.
@@ -76,6 +78,7 @@ impl Core {
         Self {
             advisory: Arc::new(Advisory::new(&settings)),
             roll_calls: Mutex::new(settings.roll_call_clock()),
+            quarantine_end: Mutex::default(),
             settings: Arc::new(settings),
             queue: WaitQueues::default(),
             tries: WaitQueues::default(),
@@ -199,6 +202,19 @@ impl Core {
 
         // Deadlines may have come forward. A waiter finds a later one when the earlier has passed.
         if clock.phase() == RollCallPhase::Idle {
+            self.queue.wake_all();
+        }
+    }
+
+    pub(in crate::engine) fn quarantine_end(&self) -> Option<Moment> {
+        *lock(&self.quarantine_end)
+    }
+
+    pub(in crate::engine) fn publish_quarantine_end(&self, end: Option<Moment>) {
+        let previous = std::mem::replace(&mut *lock(&self.quarantine_end), end);
+
+        // Waits may have become futile, also those that make no attempts.
+        if end > previous {
             self.queue.wake_all();
         }
     }

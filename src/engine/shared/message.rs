@@ -76,6 +76,8 @@ queries! {
     /// Waits for the end of a roll call, if one is running.
     #[cfg_attr(not(feature = "testing"), expect(dead_code, reason = "only in-memory masters need it"))]
     AfterRollCall = after_roll_call() -> ();
+    /// Reads the markers of quarantined masters again, unless that was done `since` then.
+    CheckQuarantines = check_quarantines(since: Moment) -> ();
     /// Waits until no cleanup is pending, at most for `limit`.
     Drain = drain(limit: Duration) -> PendingCleanup;
     /// Reads each `(master, key)` of `targets`. Returns by `deadline`.

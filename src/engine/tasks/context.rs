@@ -13,6 +13,7 @@ use crate::master::{
     Connected, DeleteCommand, Endpoint, EvictionReading, Fault, FaultKind, Floors, Group,
     NotifyMode,
 };
+use crate::quorum::wait::quarantine::quarantine_end;
 use crate::quorum::{
     Channel, Members, MemoryPolicy, Moment, QuorumConfig, RollCallClock, RollCallPhase,
 };
@@ -176,6 +177,8 @@ impl TaskContext {
     }
 
     pub(super) fn handle_verdicts(&self, voters: Vec<Voter>, idle: bool, in_roll_call: bool) {
+        let verdicts = voters.iter().map(|voter| voter.verdict);
+        self.core.publish_quarantine_end(quarantine_end(verdicts));
         self.client()
             .handle_verdicts(voters, idle, in_roll_call, clock::now());
     }

@@ -12,6 +12,7 @@ mod inspect;
 mod ledger;
 mod maintenance;
 mod period;
+mod quarantine;
 #[cfg(feature = "testing")]
 mod reconnect;
 mod repair;
@@ -34,6 +35,7 @@ use crate::sys::clock;
 use admission::AdmissionDriver;
 use futures_util::FutureExt;
 use maintenance::Maintenance;
+use quarantine::QuarantineCheck;
 use repair::Repairs;
 use restore::Restorer;
 use std::rc::Rc;
@@ -54,6 +56,7 @@ pub(super) struct Tasks {
     restorer: Rc<Restorer>,
     pub(super) subscriptions: Rc<Subscriptions>,
     maintenance: Maintenance,
+    quarantine_check: QuarantineCheck,
 }
 
 impl Tasks {
@@ -70,6 +73,7 @@ impl Tasks {
                 admission: Rc::clone(&admission),
                 repairs: Rc::clone(&repairs),
             },
+            quarantine_check: QuarantineCheck::default(),
             admission,
             repairs,
         });
@@ -154,6 +158,7 @@ impl Tasks {
             Reachable() => tasks.engine.reachable(),
             Connected(grace) => tasks.engine.connected(grace),
             AfterRollCall() => tasks.engine.after_roll_call(),
+            CheckQuarantines(since) => tasks.quarantine_check.run(&tasks.admission, since),
             Drain(limit) => tasks.drain(limit),
             Read(targets, timeout, deadline) => inspect::read(&tasks.engine, &targets, timeout, deadline),
             ReadPromptly(targets, timeout, grace, deadline) => inspect::read_promptly(&tasks.engine, &targets, timeout, grace, deadline),

@@ -14,6 +14,7 @@ use crate::postgres::limit::callers::{Caller, Pending};
 use crate::postgres::limit::places::{Place, Successor};
 use crate::postgres::pool::{FirstTry, Pool};
 use crate::postgres::session::RESPONSE_TIMEOUT;
+use crate::quorum::wait::quarantine::EarlyFailure;
 use crate::quorum::{AcquireOutcome, BadInput, Drift, Lease, Moment, Retry};
 use crate::sys::fork::LeakOnFork;
 use crate::sys::{clock, lock, random};
@@ -43,6 +44,8 @@ const POLL_INTERVAL: Bounds = Bounds {
 const GRACE: Duration = Duration::from_millis(250);
 /// How long a reader waits beside its handle's read lock before a warning.
 const NESTED_READ_PATIENCE: Duration = Duration::from_secs(5);
+/// How often a short wait looks at the answers of its queue, for a quarantine that makes it futile.
+const QUARANTINE_CHECK: Duration = Duration::from_millis(250);
 /// Why the server denies a read lock to a handle that has one. Only the first lock's session could pass the writer.
 const NESTED_READ: &str = "this reader is behind a writer, which waits for a read lock of this handle; \
     if the caller holds that lock, reuse its guard instead of locking again";
@@ -72,6 +75,8 @@ pub(in crate::postgres) struct Request {
     pub(in crate::postgres) ttl: Duration,
     /// Zero tries once; `Duration::MAX` waits indefinitely.
     pub(in crate::postgres) wait: Duration,
+    /// Whether a short wait ends early if the quarantine will outlast it.
+    pub(in crate::postgres) may_fail_early: bool,
     pub(in crate::postgres) min_validity: Duration,
     pub(in crate::postgres) max_hold: Option<Duration>,
     pub(in crate::postgres) on_refusal: Option<OnRefusal>,
@@ -201,9 +206,14 @@ impl<'a> Acquisition<'a> {
         }
         if !self.ends_the_wait(&answer) {
             let warning = warn_of_nested_read(self.request, self.key.id, answer.clone());
+            let futility = await_futility(self.request, self.key.id, self.began, answer.clone());
             let result = tokio::select! {
                 biased;
                 result = self.wait(answer) => result,
+                quarantined = futility => {
+                    let error = self.explain(quarantined).await.outlasted_by_quarantine();
+                    return Err(error.gave_up(self.waited(), self.attempts));
+                }
                 never = warning => match never {},
             };
             answer = match result {
@@ -588,6 +598,30 @@ pub(crate) fn unsupported(kind: &'static str) -> BadInput {
 fn late_request() -> Fault {
     let detail = "the wait had already ended, so the request had too little time for an answer";
     Fault::with_detail(FaultKind::Timeout, detail).because(Reason::LateRequest)
+}
+
+/// Runs beside a wait, and returns the answer of a quarantine for which it should end early.
+///
+/// Only the head of the local queue asks the server, so this goes by the latest answer of any head.
+async fn await_futility(request: &Request, id: LockId, began: Moment, first: Answer) -> Answer {
+    if !(request.may_fail_early && EarlyFailure::applies_to(request.wait)) {
+        pending::<!>().await;
+    }
+
+    let (rule, refused_at) = (EarlyFailure::of(request.wait, began), clock::now());
+    loop {
+        sleep(QUARANTINE_CHECK).await;
+        let published = request.pool.queues.join(id).inherited();
+        let newer = published.filter(|(at, _)| *at > refused_at);
+        let latest = newer.as_ref().map_or(&first, |(_, answer)| answer);
+
+        if let Answer::Failed(fault) = latest
+            && let Some(due) = rule.due(fault.quarantine_end, began.plus(request.wait))
+            && due <= clock::now()
+        {
+            return latest.clone();
+        }
+    }
 }
 
 /// Runs beside a wait, which may be in the local queue or in a long statement when the warning is due.

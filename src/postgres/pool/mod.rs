@@ -479,13 +479,14 @@ impl Pool {
 
     pub(super) async fn holders(self: &Arc<Self>, id: LockId) -> Result<Vec<Holder>, Fault> {
         let read = |session: Arc<Session>| async move {
-            let quarantine = clock::now().until(session.quarantined_until);
-            Ok((session.holders(id).await?, quarantine))
+            let end = session.quarantined_until;
+            let quarantine = clock::now().until(end);
+            Ok((session.holders(id).await?, quarantine, end))
         };
-        let (holders, quarantine) = self.inspect(read).await?;
+        let (holders, quarantine, end) = self.inspect(read).await?;
         if holders.is_empty() && !quarantine.is_zero() {
             let detail = format!("a holder may work on for another {quarantine:.1?}");
-            return Err(Fault::with_detail(FaultKind::Quarantined, detail));
+            return Err(Fault::quarantined(None, end, &detail));
         }
         Ok(holders)
     }

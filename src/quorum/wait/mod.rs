@@ -8,6 +8,7 @@
 //! | `Waiter` | `quorum/wait/waiter/mod.rs` | request | decides whether to queue, subscribe, read keys or skip slow masters |
 //! | `Waiting` | `quorum/wait/waiting.rs` | `Waiter` | times the attempts, and decides which of them probe |
 //! | `WaitBudget` | `quorum/wait/budget.rs` | request | moves the deadline by the time of roll calls |
+//! | `EarlyFailure` | `quorum/wait/quarantine.rs` | request | ends a short wait that a quarantine will outlast |
 //! | `Ticket` | `engine/caller/wait/ticket.rs` | contending request | keeps a place in the queue that handles share |
 //! | `QueueMasters` | `quorum/wait/waiter/place.rs` | update of a place | chooses the masters that keep it |
 //! | `Latency` | `quorum/latency.rs` | master | records how promptly it answers |
@@ -54,6 +55,8 @@
 #[cfg(feature = "client")]
 pub(super) mod budget;
 pub(super) mod notifications;
+#[cfg(feature = "client")]
+pub(crate) mod quarantine;
 pub(super) mod retry;
 #[cfg(feature = "client")]
 pub(super) mod split;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorumlock::__private::without_early_failure;
 use quorumlock::Error;
 use quorumlock::any::{Guard, Lock};
 
@@ -108,6 +109,9 @@ impl Waiting {
             }
             *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());
         });
+
+        // A command occupies no thread that others need, and scripts time their retries by `--wait`.
+        let lock = without_early_failure(lock);
         let acquired = operation(match self.at_most {
             Some(bound) if bound.is_zero() => lock.wait(bound),
             Some(bound) => lock.wait(self.began.after(bound).left().max(MIN_WAIT)),

@@ -19,6 +19,8 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     masters: Vec<Value>,
     holder: Option<Value>,
+    /// The seconds until the quarantines that refused the request have ended.
+    retry_after: Option<u32>,
     /// Standard output goes to `eval`, which must fail too.
     pub(crate) is_for_eval: bool,
     /// The vote is split, so no other host is running the job either.
@@ -61,6 +63,7 @@ impl Failure {
         }
         Failure {
             masters: last.map(answers).unwrap_or_default(),
+            retry_after: last.and_then(retry_after),
             ..Self::new("signal", Exit::Signal(number), message)
         }
     }
@@ -87,6 +90,7 @@ impl Failure {
             message: message.into(),
             masters: Vec::new(),
             holder: None,
+            retry_after: None,
             is_for_eval: false,
             split: false,
         }
@@ -117,7 +121,7 @@ impl Failure {
         }
     }
 
-    /// `{"error": {kind, exit, message, masters, holder}}`.
+    /// `{"error": {kind, exit, message, masters, holder, retry_after}}`.
     pub(crate) fn to_json(&self) -> Value {
         json!({"error": {
             "kind": self.kind,
@@ -125,6 +129,7 @@ impl Failure {
             "message": redact(&self.message),
             "masters": self.masters,
             "holder": self.holder,
+            "retry_after": self.retry_after,
         }})
     }
 }
@@ -138,6 +143,7 @@ impl From<Error> for Failure {
             message: message(&error),
             masters: answers(&error),
             holder: error.holder().map(crate::output::holder::to_json),
+            retry_after: retry_after(&error),
             split: error.is_split(),
             is_for_eval: false,
         }
@@ -160,6 +166,12 @@ fn message(error: &Error) -> String {
         ),
         _ => error.to_string(),
     }
+}
+
+/// In whole seconds, which every `sleep` takes, and rounded up, so that the retry is not too early.
+fn retry_after(error: &Error) -> Option<u32> {
+    let seconds = error.retry_after()?.as_secs() + 1;
+    Some(seconds.try_into().unwrap_or(u32::MAX))
 }
 
 fn answers(error: &Error) -> Vec<Value> {

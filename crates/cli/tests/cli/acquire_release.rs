@@ -146,7 +146,14 @@ fn json_has_the_documented_fields() {
     assert_eq!(keys(&denied), ["error"]);
     assert_eq!(
         keys(&denied["error"]),
-        ["exit", "holder", "kind", "masters", "message"]
+        [
+            "exit",
+            "holder",
+            "kind",
+            "masters",
+            "message",
+            "retry_after"
+        ]
     );
     assert_eq!(
         keys(&denied["error"]["masters"][0]),

@@ -1,7 +1,7 @@
 //! Restart quarantine and fencing tokens, as seen by short-lived CLI processes.
 
 use crate::support::{WAIT_LIMIT, default_timeouts, on, output, run, undeclared, words};
-use quorumlock_masters::{Fleet, eventually};
+use quorumlock_masters::{Fleet, Stopwatch, eventually};
 
 fn memberships(fleet: &Fleet, options: &str) -> Vec<String> {
     let said = output(
@@ -189,4 +189,22 @@ fn refused_ttl_records_no_maximum() {
         assert!(!fleet[0].exists("quorumlock:member"));
     }
     output(on(&fleet), run("k --ttl 5m --max-ttl 5m", &["true"])).expect(0);
+}
+
+/// The library would give up after a second.
+#[test]
+fn a_command_takes_its_whole_wait_in_a_quarantine_and_says_when_to_retry() {
+    let fleet = Fleet::start(1);
+    output(on(&fleet), words("acquire k --ttl 50s")).expect(0);
+    let held = output(on(&fleet), words("acquire k --ttl 9s --no-wait --json"));
+    assert!(held.expect(75).json()["error"]["retry_after"].is_null());
+
+    fleet[0].command(&["SAVE"]).unwrap();
+    fleet[0].restart();
+    let watch = Stopwatch::start();
+    let said = output(on(&fleet), words("acquire k --ttl 9s --wait 4s --json"));
+    assert!(watch.elapsed().as_secs() >= 3, "{said:?}");
+
+    let retry_after = said.expect(69).json()["error"]["retry_after"].as_u64();
+    assert!(matches!(retry_after, Some(20..=60)), "{said:?}");
 }

@@ -170,7 +170,7 @@ impl Acquisition<'_> {
             let detail = format!(
                 "locks are available again in {quarantine:.1?}; see quorumlock.longest_ttl"
             );
-            return Err(Fault::with_detail(FaultKind::Quarantined, detail));
+            return Err(Fault::quarantined(None, session.quarantined_until, &detail));
         }
         // A limit of zero makes no valid lease, and means that there is no limit.
         let limited = Lease::new(

@@ -11,6 +11,7 @@ mod logins;
 mod periods;
 mod presence;
 mod put_back;
+mod quarantines;
 mod readings;
 mod repairs;
 mod restorations;
