@@ -4,6 +4,7 @@ use crate::hints::{for_long_ttl, with_arguments};
 use crate::holder::Holder;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use quorumlock::__private::retry_after;
 use quorumlock::{Answer, BadInput, Error, ErrorKind, Status};
 use std::error::Error as _;
 
@@ -17,6 +18,8 @@ pub(crate) struct Failure {
     message: String,
     masters: Vec<Fields>,
     holder: Option<Holder>,
+    /// In seconds.
+    retry_after: Option<f64>,
     /// Whether the requesting client itself holds the lock.
     is_own_lock: bool,
 }
@@ -28,6 +31,7 @@ impl Failure {
             message: message.into(),
             masters: Vec::new(),
             holder: None,
+            retry_after: None,
             is_own_lock: false,
         }
     }
@@ -38,6 +42,7 @@ impl Failure {
             false => "it is unknown whether the lock is held",
         };
         let mut failure = Self::new("NoQuorum", message);
+        let mut answers = Vec::new();
         for master in status.masters() {
             let mut answer = Answer::Granted;
             if let Some(fault) = master.doubt() {
@@ -45,7 +50,9 @@ impl Failure {
                 answer = Answer::Failed(fault.clone());
             }
             failure.masters.push(fields(master.address(), &answer));
+            answers.push(answer);
         }
+        failure.retry_after = retry_after(answers.iter()).map(|left| left.as_secs_f64());
         failure
     }
 
@@ -84,6 +91,7 @@ impl<E: Into<Error>> From<E> for Failure {
                 .map(|master| fields(master.address(), master.answer()))
                 .collect(),
             holder: error.holder().map(Holder::new),
+            retry_after: error.retry_after().map(|left| left.as_secs_f64()),
             is_own_lock: error.held_by_this_handle() && !error.is_split(),
         }
     }

@@ -154,21 +154,29 @@ pub(crate) fn judge(
     ))
 }
 
+/// `quorumlock::__private::should_fail_early`, in seconds. The wait may be infinite.
+#[pyfunction]
+pub(crate) fn should_fail_early(wait: f64, waited: f64, left: f64, quarantine: f64) -> bool {
+    let span =
+        |seconds: f64| Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX);
+    library::should_fail_early(span(wait), span(waited), span(left), span(quarantine))
+}
+
 /// The fields of `Ruling` in `compat/_server.py`.
 type RulingFields = (&'static str, String, f64);
 
 fn fields(ruling: &Ruling) -> RulingFields {
     let (kind, fault, left) = match ruling {
         Ruling::Granted => ("granted", None, None),
-        Ruling::RollCall(left, fault) => ("roll call", Some(fault), Some(left)),
-        Ruling::Refused(fault) => ("refused", Some(fault), None),
+        Ruling::RollCall(left, fault) => ("roll call", Some(fault), Some(*left)),
+        Ruling::Refused(fault) => ("refused", Some(fault), library::quarantine_left(fault)),
         Ruling::Evictable => ("evictable", None, None),
         Ruling::Unjudged(fault) => ("unjudged", Some(fault), None),
         Ruling::Missing => ("missing", None, None),
         Ruling::Failed(fault) => ("failed", Some(fault), None),
     };
     let reason = fault.map(with_arguments).unwrap_or_default();
-    (kind, reason, left.map_or(0.0, Duration::as_secs_f64))
+    (kind, reason, left.unwrap_or_default().as_secs_f64())
 }
 
 async fn briefly<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {

@@ -36,7 +36,7 @@ mod _native {
         acquisition::Acquisition,
         client::Client,
         credentials::ProviderCall,
-        external::{ExternalLock, Recollection, judge, roll_call_names},
+        external::{ExternalLock, Recollection, judge, roll_call_names, should_fail_early},
         guard::{Guard, Tether},
         holder::Observer,
         initialize::initialize,

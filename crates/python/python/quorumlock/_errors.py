@@ -31,8 +31,12 @@ class Error(Exception):
     """A failed operation. `masters` has each master's answer, if any was asked.
 
     `holder` tells who had the lock, if it has a record and the refused request had a label.
+
+    `retry_after` has the seconds until locks are granted again, if a quarantine after a restart
+    refused the request, and is `None` otherwise.
     """
 
+    retry_after: float | None = None
     # Whether the refused client itself holds the lock.
     _is_own_lock = False
 
@@ -92,6 +96,7 @@ Failure = TypedDict(
         "message": str,
         "masters": list[tuple[str, Answer, str | None]],
         "holder": HolderFields | None,
+        "retry_after": float | None,
         "is_own_lock": bool,
     },
 )
@@ -104,6 +109,7 @@ def holder_from_native(fields: HolderFields | None) -> Holder | None:
 def from_native(failure: Failure) -> Error:
     kind: type[Error] = globals()[failure["class"]]
     error = kind(failure["message"], failure["masters"], holder_from_native(failure["holder"]))
+    error.retry_after = failure["retry_after"]
     if failure["is_own_lock"]:
         error._is_own_lock = True
     return error

@@ -33,7 +33,7 @@ from .._options._request import LockOptions, Request
 from .._runtime import _clock
 from .._stack import _statement
 from . import _mirror
-from ._plain import _entering, _PlainLock
+from ._plain import _entering, _PlainLock, connection_error
 from ._server import server_of
 
 _log = logging.getLogger("quorumlock")
@@ -306,7 +306,7 @@ class BaseLock(_PlainLock):
         except NotALock as error:
             raise self._error(LockError, str(error)) from error
         except NoQuorum as error:
-            raise redis_py.ConnectionError(str(error)) from error
+            raise connection_error(str(error), error.retry_after) from error
 
 
 def _seconds(value: Any) -> Any:

@@ -23,7 +23,7 @@ from .._backend._connection import Connection
 from .._diagnostics._monitor import Polling, Watch, log, monitor
 from .._errors import Error, NoQuorum
 from .._locks._held import Held
-from .._native import Acquisition, ExternalLock, Guard
+from .._native import Acquisition, ExternalLock, Guard, should_fail_early
 from .._options._request import LockOptions, Request
 from .._stack import _statement
 from . import _try
@@ -70,14 +70,15 @@ class _PlainLock(_Tries):
     async def _acquire_on_server(
         self, server: Server, sleep: float | None, limit: float | None, given: Any
     ) -> bool:
-        deadline = math.inf if limit is None else time.monotonic() + limit
+        began = time.monotonic()
+        limit = math.inf if limit is None else limit
         attempt = self._attempt_for(server, given, yields=limit != 0)
         outer = _try.current.get()
         try:
             _try.current.set(attempt)
             if (ruling := await self._try(attempt)).kind != "granted":
                 with Polling() as polling:
-                    if not await self._keep_trying(attempt, ruling, sleep, deadline, polling):
+                    if not await self._keep_trying(attempt, ruling, sleep, began, limit, polling):
                         return False
             self._keep(attempt)
             return True
@@ -113,12 +114,13 @@ class _PlainLock(_Tries):
         attempt: Attempt,
         ruling: Ruling,
         sleep: float | None,
-        deadline: float,
+        began: float,
+        limit: float,
         polling: Polling,
     ) -> bool:
         """Every wait is followed by a try through the client, which has the last word."""
         may_wait, may_queue, has_queued, has_warned = attempt.yields, True, False, False
-        attempt.yields, roll_calls = False, 0.0
+        attempt.yields, roll_calls, deadline = False, 0.0, began + limit
         while ruling.kind != "granted":
             left, claim = max(0, deadline - time.monotonic()) if may_wait else 0, None
             key = attempt.key if may_queue and not attempt.server.is_misdirected else None
@@ -127,8 +129,9 @@ class _PlainLock(_Tries):
                 pause = max(ruling.seconds, 0.01)
                 roll_calls, deadline = roll_calls + pause, deadline + pause
                 await self._pause(pause)
-            elif ruling.kind != "busy" and not left:
-                raise redis_py.ConnectionError(f"{attempt.server.address}: {ruling.reason}")
+            elif ruling.kind != "busy" and (not left or _is_futile(ruling, limit, began, left)):
+                message = f"{attempt.server.address}: {ruling.reason}"
+                raise connection_error(message, _quarantine_of(ruling))
             elif key and may_wait and not has_queued:
                 polling.suspend()  # The library's wait has its own report.
                 (claim, may_queue), has_queued = await self._claim(attempt, key, left), True
@@ -297,6 +300,22 @@ class _PlainLock(_Tries):
         error: LockError = kind(message)
         error.lock_name = self.name  # Before redis-py 5.1, the constructor lacks it.
         return error
+
+
+def connection_error(message: str, retry_after: float | None) -> redis_py.ConnectionError:
+    """Returns redis-py's own class, with the `retry_after` of a `quorumlock.Error`."""
+    error = redis_py.ConnectionError(message)
+    vars(error)["retry_after"] = retry_after
+    return error
+
+
+def _quarantine_of(ruling: Ruling) -> float | None:
+    return ruling.seconds if ruling.kind == "refused" and ruling.seconds else None
+
+
+def _is_futile(ruling: Ruling, limit: float, began: float, left: float) -> bool:
+    """Whether a quarantine ends this wait early, as it would that of a `Redlock`."""
+    return should_fail_early(limit, time.monotonic() - began, left, _quarantine_of(ruling) or 0)
 
 
 def _is_watchable(token: bytes) -> bool:

@@ -35,7 +35,7 @@ class Ruling(NamedTuple):
 
     kind: str
     reason: str = ""
-    # What is left of a roll call.
+    # What is left of a roll call, or of the quarantine that has refused it.
     seconds: float = 0
 
 
