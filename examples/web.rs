@@ -12,7 +12,8 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header::RETRY_AFTER};
+use axum::response::{IntoResponse, Response};
 use std::time::Duration;
 
 #[derive(Clone)]
@@ -22,7 +23,7 @@ struct App {
     charges: tokio::sync::watch::Sender<()>,
 }
 
-async fn pay(State(app): State<App>, Path(order): Path<u64>) -> StatusCode {
+async fn pay(State(app): State<App>, Path(order): Path<u64>) -> Response {
     let lock = app.redlock.lock(format!("order:{order}"));
     let lock = lock.wait(Duration::from_secs(1));
 
@@ -33,11 +34,15 @@ async fn pay(State(app): State<App>, Path(order): Path<u64>) -> StatusCode {
         lock.while_held(|_held| charge_unless_paid(order)).await
     });
     match charge.await {
-        Ok(Ok(status)) => status,
-        Ok(Err(error)) if error.is_held() => StatusCode::CONFLICT,
-        Ok(Err(error)) if !error.is_lost() => StatusCode::SERVICE_UNAVAILABLE,
+        Ok(Ok(status)) => status.into_response(),
+        Ok(Err(error)) if error.is_held() => StatusCode::CONFLICT.into_response(),
+        Ok(Err(error)) if !error.is_lost() => {
+            // After a restart, the error knows when locks are granted again.
+            let seconds = error.retry_after().unwrap_or_default().as_secs() + 1;
+            (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, seconds)]).into_response()
+        }
         // The lock was lost or the work panicked, before or after the charge.
-        _ => StatusCode::INTERNAL_SERVER_ERROR,
+        _ => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }
 

@@ -267,7 +267,8 @@ mod algorithm {
 }
 
 mod web {
-    use quorumlock_masters::{Fleet, Server};
+    use crate::fixture::GENEROUS;
+    use quorumlock_masters::{Fleet, Server, eventually};
     use std::io::{BufRead, BufReader, Read, Write};
     use std::net::TcpStream;
     use std::process::{Child, Command, Stdio};
@@ -280,21 +281,27 @@ mod web {
         }
     }
 
-    /// Sends all requests before it reads any response. Returns the sorted status codes.
-    fn pay(address: &str, orders: impl IntoIterator<Item = u64>) -> Vec<u16> {
+    /// Sends all requests before it reads any response.
+    fn responses(address: &str, orders: impl IntoIterator<Item = u64>) -> Vec<String> {
         let send = |order| {
             let mut stream = TcpStream::connect(address).unwrap();
             let request = format!("POST /orders/{order}/pay HTTP/1.0\r\n\r\n");
             stream.write_all(request.as_bytes()).unwrap();
             stream
         };
-        let status = |mut stream: TcpStream| {
+        let read = |mut stream: TcpStream| {
             let mut response = String::new();
             stream.read_to_string(&mut response).unwrap();
-            response.split(' ').nth(1).unwrap().parse().unwrap()
+            response
         };
         let streams = Vec::from_iter(orders.into_iter().map(send));
-        let mut codes = Vec::from_iter(streams.into_iter().map(status));
+        streams.into_iter().map(read).collect()
+    }
+
+    /// Returns the sorted status codes.
+    fn pay(address: &str, orders: impl IntoIterator<Item = u64>) -> Vec<u16> {
+        let status = |response: &String| response.split(' ').nth(1).unwrap().parse().unwrap();
+        let mut codes = Vec::from_iter(responses(address, orders).iter().map(status));
         codes.sort_unstable();
         codes
     }
@@ -327,6 +334,18 @@ mod web {
         assert_eq!(pay(address, [8; 50]), [409; 50]);
         fleet.iter().for_each(Server::kill);
         assert_eq!(pay(address, [9; 50]), [503; 50]);
+
+        // Once the service has reconnected, it names the rest of the quarantine.
+        fleet.iter().for_each(Server::restart);
+        let retry_after = || {
+            let response = responses(address, [9]).remove(0);
+            let mut headers = response.lines();
+            headers.find_map(|line| line.strip_prefix("retry-after: ")?.parse::<u64>().ok())
+        };
+        assert!(eventually(GENEROUS, || matches!(
+            retry_after(),
+            Some(30..=65)
+        )));
     }
 }
 

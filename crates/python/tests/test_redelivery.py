@@ -102,6 +102,13 @@ def test_recipe_waits_for_longer_than_its_ttl():
     assert int(wait) > int(ttl)
 
 
+def test_recipes_outlast_a_quarantine():
+    """A wait of up to 15 s would end after one. Celery's backoff has jitter, so it may be zero."""
+    wait = int(re.search(r"wait=(\d+)", RECIPE)[1])
+    assert wait > 15 and "max_retries" not in RECIPE
+    assert wait * (1 + Celery(set_as_current=False).Task.max_retries) > 65
+
+
 @contextlib.contextmanager
 def queued(tasks, fleet, prefix, folder):
     """Writes the worker's module, and yields a client whose broker has these tasks."""
