@@ -102,6 +102,7 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 // | FencedRound    | one fenced attempt        | the fencing tokens, and whether a second round is needed |
 // | Latency*       | one master                | whether it is too slow for a waiter to wait for          |
 // | PeriodCheck    | one periodic job          | whether it has run, and when to record it                |
+// | Reclaim        | one sole master           | whether holders put their keys back in a quarantine      |
 // | ReleaseTracker | one wait                  | whether release notifications trigger an attempt         |
 // | Restoration    | one lost counter          | its new value, or that tokens may repeat                 |
 // | RivalCheck     | one group                 | whether its primary may have been replaced               |
@@ -118,9 +119,9 @@ pub use self::{
     admission::{
         Admission, AdmissionConfig, Asked, Attendance, Awaited, Channel, Full, HOLD_CHECK,
         Identity, InvalidMarker, Known, Linger, MARKER_KEY, Marker, MarkerEditor, MarkerError,
-        MarkerState, MarkerStatus, Observation, Order, Origin, Postponed, Presence, ROLL_CALL,
-        Reading, Remembered, RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Trace, Verdict,
-        View, Write,
+        MarkerState, MarkerStatus, Observation, Offer, Order, Origin, Postponed, Presence,
+        ROLL_CALL, Reading, Reclaim, Remembered, Replaced, RestartPolicy, Rules, RunId,
+        ServerFacts, ServerTime, Trace, Verdict, View, Write,
     },
     attempt::{Attempt, Transmit},
     cleanup::CleanupQueue,

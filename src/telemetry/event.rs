@@ -203,7 +203,7 @@ pub(super) enum Event {
     Erratic { master: usize },
     /// Its replies are prompt again.
     NoLongerErratic { master: usize },
-    /// Locks were put back after a flush. A notice says so too.
+    /// Locks were put back after a flush or a restart. A notice says so too.
     PutBack { locks: usize },
     /// No quorum has acknowledged a release.
     UnconfirmedRelease {

@@ -68,7 +68,7 @@ metrics! {
     LOST_LATE_SECONDS = "quorumlock_lost_late_seconds", [], SECONDS,
         "Delay of expiry notifications past their scheduled time.";
     PUT_BACK = "quorumlock_put_back_total", [], COUNTER,
-        "Held locks whose keys were put back after a flush.";
+        "Held locks whose keys were put back after a flush or a restart.";
     RELEASES = "quorumlock_releases_total", ["answer"], COUNTER,
         "Releases, by result.";
     FENCES_MAY_REPEAT = "quorumlock_fences_may_repeat_total", [], COUNTER,

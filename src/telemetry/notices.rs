@@ -15,6 +15,13 @@ pub(super) struct Notices {
     taken: usize,
 }
 
+/// What has kept rivals out while keys were put back.
+#[derive(Clone, Copy)]
+pub(crate) enum PutBackIn {
+    RollCall,
+    Quarantine,
+}
+
 impl Telemetry {
     pub(crate) fn notice(&self, text: String) {
         let is_new = !lock(&self.notices).given.contains(&text);
@@ -24,17 +31,23 @@ impl Telemetry {
     }
 
     /// Reports each time that locks are put back, since that can hide a rival that ignores roll calls.
-    pub(crate) fn count_put_back(&self, locks: usize) {
+    pub(crate) fn count_put_back(&self, locks: usize, during: PutBackIn) {
         let noun = match locks {
             0 => return,
             1 => "lock",
             _ => "locks",
         };
         self.record(Level::Warning, || Event::PutBack { locks });
-        self.give(format!(
-            "the server has lost its keys, as in a flush; this client has put {locks} held {noun} \
-             back. A database number of their own spares locks every FLUSHDB"
-        ));
+        self.give(match during {
+            PutBackIn::RollCall => format!(
+                "the server has lost its keys, as in a flush; this client has put {locks} held {noun} \
+                 back. A database number of their own spares locks every FLUSHDB"
+            ),
+            PutBackIn::Quarantine => format!(
+                "the server has lost keys, as in a restart; this client has put {locks} held {noun} back \
+                 during its quarantine"
+            ),
+        });
     }
 
     fn give(&self, text: String) {

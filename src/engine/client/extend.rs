@@ -13,7 +13,7 @@ use crate::telemetry::By;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// An extension that the sole master has denied. Its keys may only have been flushed.
+/// An extension that the sole master has denied. Its keys may be about to be put back.
 pub(crate) struct Denial {
     extend: Extend,
     outcome: ExtendOutcome,
@@ -143,8 +143,8 @@ impl Run {
 
         let answers = self.extend.caller.is_some().then(|| self.answers(now));
         let lock = &self.extend.lock;
-        if matches!(outcome, ExtendOutcome::NotOurs { .. }) && lock.is_active() && cx.may_restore()
-        {
+        let may_return = cx.may_restore() || cx.settings.may_reclaim();
+        if matches!(outcome, ExtendOutcome::NotOurs { .. }) && lock.is_active() && may_return {
             let extend = Extend {
                 lock: Arc::clone(lock),
                 lease: self.extend.lease,

@@ -79,7 +79,7 @@ pub(super) enum Event {
     Restore(Acquire),
     /// Publish this clock, from which callers derive their deadlines.
     RollCall(RollCallClock),
-    /// Look for a flush, then pass this to [`Client::resume_extension`].
+    /// Look for a loss of data, then pass this to [`Client::resume_extension`].
     DeniedExtension(Denial),
     /// Send the report on a release that began at this moment, unless the lock was only flushed.
     DeniedRelease(Arc<LockState>, Moment, Report, oneshot::Sender<Report>),

@@ -47,6 +47,11 @@ impl Settings {
         )
     }
 
+    /// Whether the only master is a plain server, on which holders put their keys back in a quarantine.
+    pub(crate) fn may_reclaim(&self) -> bool {
+        self.markers.may_reclaim() && !self.groups[0].can_fail_over()
+    }
+
     /// Whether a missing fencing counter starts at the clock on a master without a restart marker.
     pub(crate) fn starts_counters_at_clock(&self) -> bool {
         self.admission.policy == RestartPolicy::Off && self.fence_jump

@@ -120,10 +120,10 @@ impl Tasks {
         }
     }
 
-    /// Lets a denied extension wait until its keys are back, if they were only flushed.
+    /// Lets a denied extension wait until its keys are back, if they may be put back.
     pub(super) fn review_extension(self: &Rc<Self>, denial: Denial) {
         self.spawn(async |tasks| {
-            tasks.admission.check_for_flush().await;
+            tasks.admission.check_for_loss().await;
             tasks.engine.resume_extension(denial);
         });
     }

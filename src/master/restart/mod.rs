@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(super) mod evicted;
 pub(crate) mod marker;
 pub(crate) mod repair;
+pub(crate) mod replaced;
 pub(crate) mod roll;
 pub(crate) mod script;
 pub(crate) mod snapshot;

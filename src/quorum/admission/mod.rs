@@ -72,6 +72,7 @@ mod marker;
 mod max_ttl;
 mod objection;
 mod presence;
+mod reclaim;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -90,6 +91,7 @@ pub use marker::{MARKER_KEY, Marker, MarkerError, MarkerState, Origin, RunId, Se
 pub(crate) use max_ttl::TtlEvidence;
 pub use objection::Remembered;
 pub use presence::{Channel, Linger, Presence};
+pub use reclaim::{Offer, Reclaim, Replaced};
 pub use rules::{AdmissionConfig, Full, HOLD_CHECK, ROLL_CALL, RestartPolicy, Rules};
 pub use view::{Asked, InvalidMarker, Known, MarkerStatus, Reading, View};
 pub use write::{Order, ServerFacts, Write};

@@ -59,6 +59,16 @@ pub trait Rules: Copy + Debug {
     const KNOWN_TERM: bool = true;
     /// Those two do not apply beside the trace of a holder that cannot subscribe.
     const HEEDS_UNSUBSCRIBED: bool = true;
+    /// On a sole server, a holder also puts its keys back during a quarantine.
+    const RECLAIMS: bool = true;
+    /// It keeps them only if that quarantine is still running afterwards.
+    const RECLAIM_NEEDS_QUARANTINE: bool = true;
+    /// It needs the record that the quarantine has replaced no admission that it does not know.
+    const RECLAIM_NEEDS_RECORD: bool = true;
+    /// It puts nothing back on a server whose predecessor may still serve.
+    const RECLAIM_AVOIDS_SUCCESSOR: bool = true;
+    /// It makes one pass in each quarantine.
+    const RECLAIMS_ONCE: bool = true;
     /// A marker is created only if a quorum has replied, and most other markers have its maximum TTL.
     const AGREED_TTL: bool = true;
     /// While the maximum TTL is being changed, the quarantine lasts for the longer of the two.

@@ -22,6 +22,7 @@ mod one_by_one;
 mod presence;
 mod put_back;
 mod quarantine;
+mod reclaim;
 mod redis_6;
 mod repair;
 

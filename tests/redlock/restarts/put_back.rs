@@ -231,7 +231,7 @@ async fn a_resumed_holder_that_reads_a_rivals_token_has_lost_its_lock() {
     tokio::join!(check(1), check(3));
 }
 
-/// A rival may have come and gone in a roll call that it has missed.
+/// A rival may have come and gone in a roll call that it has missed. Its key returns only in the quarantine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_whose_socket_was_replaced_objects_instead() {
     let network = Network::start(1);
@@ -245,5 +245,5 @@ async fn a_holder_whose_socket_was_replaced_objects_instead() {
 
     assert!(eventually(GENEROUS, || marker(&network[0])[0] == "member").await);
     quarantine_of(&ordinary(network.urls()).await).await;
-    assert!(!network[0].exists("a"));
+    assert!(eventually(GENEROUS, || network[0].exists("a")).await);
 }

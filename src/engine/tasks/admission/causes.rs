@@ -47,7 +47,7 @@ impl AdmissionDriver {
         QuarantineCause::from_record(parse::text(&reply)?, marker)
     }
 
-    fn marker_in_quarantine(&self, snapshot: &Snapshot) -> Option<Marker> {
+    pub(super) fn marker_in_quarantine(&self, snapshot: &Snapshot) -> Option<Marker> {
         let seen = snapshot.observation();
         self.running_quarantine(&seen)
             .filter(|_| !seen.lineage_changed)

@@ -42,6 +42,8 @@ enum Change {
 pub(super) struct Checks {
     /// Set if the next one is wanted at once.
     is_wanted: Cell<bool>,
+    /// Set while keys are being put back in a quarantine.
+    pub(super) is_reclaiming: Cell<bool>,
     wake: Notify,
     begun: Cell<u64>,
     ended: watch::Sender<u64>,
@@ -95,12 +97,13 @@ impl AdmissionDriver {
             checks.begun.update(|count| count + 1);
             let stay = self.stay(master);
             join(self.check(master, stay), self.check_ledger(master, stay)).await;
+            self.reclaim().await;
             checks.ended.send_replace(checks.begun.get());
         }
     }
 
-    /// Returns once the sole master has been checked for a flush, and any keys are back.
-    pub(crate) async fn check_for_flush(&self) {
+    /// Returns once the sole master has been checked for a loss, and any keys are back.
+    pub(crate) async fn check_for_loss(&self) {
         let checks = &self.checks[0];
         let next = checks.begun.get() + 1;
         checks.request();
@@ -112,7 +115,12 @@ impl AdmissionDriver {
                 .await
                 .is_some()
         };
-        let is_restoring = || self.state.borrow().remembered[0].restoring_until.is_some();
+        let is_restoring = || {
+            let state = self.state.borrow();
+            state.remembered[0].restoring_until.is_some()
+                || state.reclaim.is_due()
+                || checks.is_reclaiming.get()
+        };
         if !wait(self.engine.connect_deadline()).await && is_restoring() {
             wait(clock::now().plus(self.engine.core.settings.roll_call_limit())).await;
         }

@@ -73,6 +73,13 @@ impl AdmissionDriver {
             Some(_) => Finding::Lost,
         };
 
+        // Such a key was deleted after it was put back, and the objection's quarantine must not undo that.
+        if let Some(marker) = roll_call.filter(|_| finding == Finding::Lost && is_ambiguous) {
+            let mut put_back = self.exposed_holds();
+            put_back.retain(|lock| !lock.may_put_back(roll_call));
+            self.forfeit_missing(&put_back, marker).await;
+        }
+
         // A short hold ends within the roll call, so only one that has become long objects.
         let becomes_long = self.engine.oldest_hold().map(|at| at.plus(HOLD_CHECK));
         let now = clock::now();

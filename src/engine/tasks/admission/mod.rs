@@ -17,6 +17,7 @@ mod ledger;
 mod markers;
 mod max_ttl;
 mod put_back;
+mod reclaim;
 mod relayed;
 mod script;
 mod state;
@@ -253,6 +254,7 @@ impl AdmissionDriver {
                     state.handle_result(master, result, clock::now());
                 }
             });
+            self.schedule_reclaim();
         };
 
         loop {
@@ -345,7 +347,11 @@ impl AdmissionDriver {
         let is_first = self.is_first_marker(master, &old, &new);
         if self.write_marker(master, &old, &new).await? {
             self.report_roll_call(master, &new);
-            self.record_cause(master, &new).await;
+            join(
+                self.record_replaced(master, &old, &new),
+                self.record_cause(master, &new),
+            )
+            .await;
             if is_first || self.inherits_mark(master, &old).await {
                 self.mark_as_new(master, &old, &new).await;
             }

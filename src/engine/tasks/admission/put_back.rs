@@ -15,6 +15,7 @@ use crate::master::restart::roll;
 use crate::master::{NotifyMode, ask};
 use crate::quorum::{Known, Loss, Marker, Moment, Trace};
 use crate::sys::clock;
+use crate::telemetry::PutBackIn;
 use futures_util::future::{join, join_all, join3};
 use std::iter::zip;
 use std::slice;
@@ -23,10 +24,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// Keys are put back only on a sole master.
-const MASTER: usize = 0;
+pub(super) const MASTER: usize = 0;
 /// How long another client's key may be in the way. Its grant has not counted, and is being rolled back.
-const ROLLBACK_TIME: Duration = Duration::from_millis(500);
-const RETRY_AFTER: Duration = Duration::from_millis(25);
+pub(super) const ROLLBACK_TIME: Duration = Duration::from_millis(500);
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(25);
 
 /// A stored marker, as it bears on a holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +113,10 @@ impl AdmissionDriver {
             }
         }
 
-        self.engine.core.telemetry.count_put_back(count);
+        self.engine
+            .core
+            .telemetry
+            .count_put_back(count, PutBackIn::RollCall);
         stage
     }
 
@@ -190,14 +194,9 @@ impl AdmissionDriver {
 
     /// Sets a lock's keys, entries and holder records for the rest of its validity, unless another
     /// client has them. Returns whether the server has taken them.
-    async fn recreate(&self, lock: &LockState) -> bool {
+    pub(super) async fn recreate(&self, lock: &LockState) -> bool {
         let (engine, claim) = (&self.engine, &lock.claim);
-        let left = clock::now().until(lock.valid_until());
-        let ttl = left.saturating_add(engine.core.settings.admission.drift.of(left));
-        let Some(ttl_ms) = u64::try_from(ttl.as_millis())
-            .ok()
-            .filter(|_| lock.is_held())
-        else {
+        let Some(ttl_ms) = self.remaining_ms(lock) else {
             return false;
         };
 
@@ -221,6 +220,15 @@ impl AdmissionDriver {
         }
         let reply = reply.and_then(|reply| claim.parse_recreation(&Ok(reply)).ok());
         reply.is_some_and(|reply| !matches!(reply, Acquired::Denied { .. }))
+    }
+
+    /// The TTL that backs the rest of a held lock's validity.
+    pub(super) fn remaining_ms(&self, lock: &LockState) -> Option<u64> {
+        let left = clock::now().until(lock.valid_until());
+        let ttl = left.saturating_add(self.engine.core.settings.admission.drift.of(left));
+        u64::try_from(ttl.as_millis())
+            .ok()
+            .filter(|_| lock.is_held())
     }
 
     /// Whether a lock whose release has found no key would have been put back, had it lasted longer.

@@ -9,7 +9,7 @@ use crate::master::restart::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, QuarantineCause};
 use crate::quorum::{
     Admission, Channel, InvalidMarker, Known, Marker, MarkerEditor, Moment, Observation, Order,
-    Origin, Process, Remembered, RestartPolicy, Verdict, Write,
+    Origin, Process, Reclaim, Remembered, RestartPolicy, Verdict, Write,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -28,9 +28,10 @@ pub(in crate::engine::tasks) struct State {
     pub(in crate::engine::tasks) machine: Admission,
     pub(super) editor: MarkerEditor,
     pub(super) masters: Vec<Master>,
-    /// Unlike the rest, these two outlive connections.
+    /// Unlike the rest, these three outlive connections.
     pub(super) remembered: Vec<Remembered>,
     pub(super) known_ids: Vec<KnownIds>,
+    pub(super) reclaim: Reclaim,
     /// Whether it is for external locks, which a forbidden reading does not stop.
     is_external: bool,
 }
@@ -68,6 +69,7 @@ impl State {
             masters: vec![Master::default(); config.masters],
             remembered: vec![Remembered::default(); config.masters],
             known_ids: vec![KnownIds::default(); config.masters],
+            reclaim: Reclaim::default(),
             is_external,
         }
     }
@@ -113,6 +115,7 @@ impl State {
         seen.ledger_attendance = ledger.and_then(|it| it.attendance);
 
         let remembered = &mut self.remembered[master];
+        (self.editor).follow_admissions(&mut self.reclaim, &seen, remembered, now);
         if self.editor.membership(&seen, remembered, now).is_some() {
             self.known_ids[master].script = snapshot.script.loaded.clone();
             self.known_ids[master].process = Some(snapshot.process());

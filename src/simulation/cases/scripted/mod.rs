@@ -13,6 +13,7 @@ mod presence;
 mod put_back;
 mod quarantines;
 mod readings;
+mod reclaim;
 mod repairs;
 mod restorations;
 mod roll_calls;

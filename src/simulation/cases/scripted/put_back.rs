@@ -143,7 +143,7 @@ fn a_lock_is_lost_if_a_client_that_cannot_count_ends_the_roll_call_first() {
 fn a_holder_that_was_frozen_and_reset_objects_at_its_next_check() {
     for has_rival_left in [false, true] {
         passes_with(&long_locks(1), async |world| {
-            let (_redlock, guard) = holder(world).await;
+            let (redlock, guard) = holder(world).await;
             let thawed = now() + 2 * ROLL_CALL;
             inject(world, FROZEN, 2 * ROLL_CALL);
             inject(world, Kind::Reset(Link(Some(0), None)), 0);
@@ -160,7 +160,13 @@ fn a_holder_that_was_frozen_and_reset_objects_at_its_next_check() {
             sleep(thawed - now() + HOLD_CHECK + MOMENT).await;
             assert!(has_rival_left || !guard.is_held());
             until_quarantined(world).await;
-            assert!(guard.extend(span(LONG_TTL)).await.is_err());
+
+            // After the second flush, nothing shows the rival. Only the report of the reclaim is left.
+            assert_eq!(guard.extend(span(LONG_TTL)).await.is_ok(), has_rival_left);
+            assert_eq!(
+                has_warned(&redlock, "back during its quarantine"),
+                has_rival_left
+            );
         });
     }
 }

@@ -6,6 +6,7 @@ use std::assert_matches;
 
 use super::Outcome::{Ran, Refused, Skipped};
 use super::{JUMPED, Shell};
+use crate::support::{JobOutput, Running, run};
 
 const PAGE: &str = include_str!("../../../../../docs/servers.md");
 
@@ -60,6 +61,30 @@ fn a_restart_costs_jobs_and_tokens_what_the_page_says() {
         assert_eq!(shell.job("due"), Refused);
         shell.run("forget due").expect(0);
         assert_eq!(shell.job("due"), Ran);
+    }
+}
+
+#[test]
+fn a_job_outlasts_a_restart_that_is_empty_or_from_a_snapshot() {
+    for has_snapshot in [false, true] {
+        let server = Server::builder().start().unwrap();
+        let shell = Shell::new(vec![server.url()]).with("MAX_TTL", "10s");
+        shell.run("masters admit").expect(0);
+        if has_snapshot {
+            server.command(&["SAVE"]).unwrap();
+        }
+
+        let output = JobOutput::new(server.folder(), "job");
+        let job = output.script(r#"echo started; until [ -e "$0.end" ]; do sleep 0.1; done"#);
+        let holder = Running::start(shell.command(), run("a --ttl 10s", &job));
+        output.expect("started");
+        server.restart();
+
+        // The quarantine outlasts the TTL, so by its end the lock has been extended.
+        shell.run("run free --wait 50s -- true").expect(0);
+        shell.run("run a -n -- true").expect(75);
+        std::fs::write(server.folder().join("job.end"), "").unwrap();
+        holder.end().expect(0);
     }
 }
 
