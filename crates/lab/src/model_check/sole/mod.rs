@@ -13,6 +13,7 @@
 
 mod presence;
 mod process;
+mod reclaim;
 mod time;
 mod world;
 
