@@ -49,7 +49,7 @@ pub(crate) struct Claim {
     pub(in crate::engine) is_record_late: AtomicBool,
     /// Set if the lock was adopted, so that it may have a holder record that is not known here.
     pub(crate) adopted: AtomicBool,
-    /// The time of the latest roll call in which its keys were put back; 0 if none, `u64::MAX` if they never may be.
+    /// The time of the latest roll call or quarantine in which its keys were put back; 0 if none, `u64::MAX` if they never may be.
     pub(in crate::engine) put_back_in: AtomicU64,
     /// Set once its key was found deleted on a sole master that has lost nothing, as after a release
     /// by its token. A later flush then takes nothing from it.

@@ -196,8 +196,8 @@ impl LockState {
         latest != u64::MAX && roll_call.is_none_or(|marker| marker.since.as_millis() != latest)
     }
 
-    pub(in crate::engine) fn handle_put_back(&self, roll_call: Marker) {
-        let since = roll_call.since.as_millis();
+    pub(in crate::engine) fn handle_put_back(&self, under: Marker) {
+        let since = under.since.as_millis();
         let keep_ban = |latest| (latest != u64::MAX).then_some(since);
         let _banned =
             (self.claim.put_back_in).try_update(Ordering::Relaxed, Ordering::Relaxed, keep_ban);

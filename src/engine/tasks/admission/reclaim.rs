@@ -163,6 +163,9 @@ impl AdmissionDriver {
         };
 
         absent.iter().for_each(|lock| lock.forbid_put_back());
+        written
+            .iter()
+            .for_each(|lock| lock.handle_put_back(quarantine));
         Some(
             written
                 .iter()
