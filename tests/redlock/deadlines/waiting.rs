@@ -111,20 +111,20 @@ fn case_27_fifty_waiters_of_one_process_try_as_often_as_one() {
         let guard = holder.lock("a").acquire().await.unwrap();
         fleet.assert_key_on_all("a", PROMPTLY);
         let redlock = connect_all(fleet.urls()).await;
+        let setup_scripts = Vec::from_iter(fleet.iter().map(|server| calls(server, "eval")));
+        let began = Instant::now();
         let waiters: Vec<_> = (0..WAITERS)
             .map(|_| tokio::spawn(redlock.lock("a").acquire()))
             .collect();
         tokio::time::sleep(Duration::from_secs(SECONDS)).await;
-        for server in fleet.iter() {
+        for (server, setup_scripts) in fleet.iter().zip(setup_scripts) {
             let sets = calls(server, "set");
             assert!(sets < 40, "{sets} tries");
             assert!(sets > 2, "nobody waits: {sets} tries");
-            // At most one rollback per attempt, plus the restart marker scripts of each new
-            // connection.
-            let scripts = calls(server, "eval");
-            let marker_scripts = 3 * calls(server, "hello");
+            // At most one rollback per attempt, plus a renewal of the place in the queue each second.
+            let scripts = calls(server, "eval") - setup_scripts;
             assert!(
-                scripts <= sets + marker_scripts,
+                scripts <= sets + began.elapsed().as_secs(),
                 "{scripts} scripts for {sets} tries"
             );
             let ttl_reads = calls(server, "pttl");
