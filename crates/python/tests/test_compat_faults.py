@@ -358,15 +358,16 @@ def test_protection_returns_as_soon_as_the_acl_allows(site, rules):
 
 
 @pytest.mark.wide
-def test_idle_handle_retries_a_forbidden_reading(site):
+def test_idle_handle_retries_a_forbidden_reading_only_at_its_next_lock(site):
     def denials():
         return sum(entry["count"] for entry in site.admin.acl_log())
 
     with acl("resetkeys ~app:*")(site):
         assert site.is_granted()
         first = denials()
-        time.sleep(20)
+        time.sleep(70)
         assert denials() == first
+    assert site.is_granted(after=60)
     servers.wait_until(lambda: site.admin.exists(MARKER))
 
 
