@@ -135,8 +135,9 @@ async fn case_08_two_thousand_releases_race_extensions() {
     assert_no_set_follows_its_delete(&network);
     network.clear_logs();
     pause(ms(1_500));
-    // A handle reads each server's role and policy now and then, whatever its locks do.
-    let sent = network.sent(|request| !request.text().starts_with("INFO "));
+    // A handle reads each server's role and looks for a ledger now and then, whatever its locks do.
+    let is_poll = |text: &str| text.starts_with("INFO ") || text.contains("quorumlock:bypassed");
+    let sent = network.sent(|request| !is_poll(&request.text()));
     assert!(sent.is_empty(), "still sends {sent:?}");
     assert_eq!(network.total_keys(), 0);
 }
