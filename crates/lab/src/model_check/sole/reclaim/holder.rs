@@ -8,6 +8,10 @@ use quorumlock::quorum::{Marker, Offer, Reclaim, Rules};
 
 /// The next round trip of a pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation for each copy of a state"
+)]
 pub(super) enum Pass {
     FindRecord(Began, Offer),
     /// These two are `forfeit_missing`.
