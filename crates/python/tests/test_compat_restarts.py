@@ -339,3 +339,19 @@ def test_roll_call_is_logged_once_after_a_flush_but_not_on_a_new_server(server, 
             assert server.is_granted_natively(redlock) and server.is_granted_natively(redlock)
             assert caplog.text.count("lost their restart markers") == count
             flush(server.client)
+
+
+def test_a_restart_leaves_the_ttl_of_an_intact_compat_key_alone(tmp_path, caplog):
+    with contextlib.ExitStack() as stack:
+        server = Server(stack, tmp_path)
+        kept, lost = (server.client.lock(name, timeout=50) for name in ("kept", "lost"))
+        assert kept.acquire() and server.client.persist("kept")
+        server.client.save()
+        assert lost.acquire()
+        server.restart()
+
+        # The next acquisition logs the end of the pass.
+        servers.wait_until(
+            lambda: not server.is_granted() and "put 1 held lock back" in caplog.text
+        )
+        assert lost.owned() and server.client.ttl("kept") == -1

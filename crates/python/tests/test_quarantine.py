@@ -142,6 +142,12 @@ def test_compat_fails_early_with_redis_pys_error(server, redlock, timeout):
     assert not server.client.exists("k")
 
 
+def test_compat_fails_early_behind_a_holder(server):
+    server.client.set("k", "holder", ex=60)
+    with fails_early(redis.ConnectionError):
+        server.client.lock("k", timeout=30, blocking_timeout=WAIT).acquire()
+
+
 def test_async_compat_fails_early(server):
     async def main():
         async with redis.asyncio.Redis.from_url(server.url) as client:

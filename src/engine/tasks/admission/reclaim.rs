@@ -201,7 +201,9 @@ impl AdmissionDriver {
 
     /// A key from a snapshot lacks the later extensions, and could expire before the next.
     async fn prolong(&self, lock: &LockState) {
-        if let Some(ttl_ms) = self.remaining_ms(lock) {
+        // The caller of an external lock may have changed its key's TTL, or removed it.
+        let is_managed = !self.engine.core.settings.is_external;
+        if let Some(ttl_ms) = self.remaining_ms(lock).filter(|_| is_managed) {
             let extend = Command::Extend {
                 claim: Arc::clone(&lock.claim),
                 ttl_ms,

@@ -13,6 +13,7 @@ import math
 import os
 import time
 import weakref
+from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
@@ -121,6 +122,12 @@ class _PlainLock(_Tries):
         """Every wait is followed by a try through the client, which has the last word."""
         may_wait, may_queue, has_queued, has_warned = attempt.yields, True, False, False
         attempt.yields, roll_calls, deadline = False, 0.0, began + limit
+
+        def is_futile(quarantine: float | None) -> bool:
+            """Whether that ends this wait early, as it would that of a `Redlock`."""
+            now = time.monotonic()
+            return should_fail_early(limit, now - began, deadline - now, quarantine or 0)
+
         while ruling.kind != "granted":
             left, claim = max(0, deadline - time.monotonic()) if may_wait else 0, None
             key = attempt.key if may_queue and not attempt.server.is_misdirected else None
@@ -129,12 +136,15 @@ class _PlainLock(_Tries):
                 pause = max(ruling.seconds, 0.01)
                 roll_calls, deadline = roll_calls + pause, deadline + pause
                 await self._pause(pause)
-            elif ruling.kind != "busy" and (not left or _is_futile(ruling, limit, began, left)):
+            elif ruling.kind != "busy" and (not left or is_futile(_quarantine_of(ruling))):
                 message = f"{attempt.server.address}: {ruling.reason}"
                 raise connection_error(message, _quarantine_of(ruling))
             elif key and may_wait and not has_queued:
                 polling.suspend()  # The library's wait has its own report.
-                (claim, may_queue), has_queued = await self._claim(attempt, key, left), True
+                (claim, may_queue), has_queued = (
+                    await self._claim(attempt, key, left, is_futile),
+                    True,
+                )
             elif ruling.kind != "busy":
                 if not has_warned:
                     has_warned = True
@@ -153,7 +163,9 @@ class _PlainLock(_Tries):
                     self._roll_back(attempt.server, key, claim)
         return True
 
-    async def _claim(self, attempt: Attempt, key: bytes, limit: float) -> tuple[bytes | None, bool]:
+    async def _claim(
+        self, attempt: Attempt, key: bytes, limit: float, is_futile: Callable[[float | None], bool]
+    ) -> tuple[bytes | None, bool]:
         """Waits in the queue. Returns the library's token if any, and whether to queue again."""
         server = attempt.server
         if not (via := server.handle(self.redis)):
@@ -166,6 +178,10 @@ class _PlainLock(_Tries):
             request = Request(key, LockOptions(ttl=ttl, wait=wait, watchdog=False))
             token = (await self._finish(via, via.client.claim(request), request)).encode()
         except Error as error:
+            # The client's own tries would only find the key taken.
+            if is_futile(error.retry_after):
+                raise connection_error(str(error), error.retry_after) from error
+
             # The whole message may contain the lock's name.
             server.handle_failure(via, " ".join(each.detail or "" for each in error.masters))
             return None, not isinstance(error, NoQuorum | ValueError)
@@ -311,11 +327,6 @@ def connection_error(message: str, retry_after: float | None) -> redis_py.Connec
 
 def _quarantine_of(ruling: Ruling) -> float | None:
     return ruling.seconds if ruling.kind == "refused" and ruling.seconds else None
-
-
-def _is_futile(ruling: Ruling, limit: float, began: float, left: float) -> bool:
-    """Whether a quarantine ends this wait early, as it would that of a `Redlock`."""
-    return should_fail_early(limit, time.monotonic() - began, left, _quarantine_of(ruling) or 0)
 
 
 def _is_watchable(token: bytes) -> bool:
