@@ -10,10 +10,16 @@ use crate::quorum::{Marker, Offer, Replaced};
 use redis::Cmd;
 use sha1_smol::Sha1;
 
-/// Records that `quarantine` has `replaced` this in `database`. Every user may run a script.
-pub(crate) fn record(database: i64, quarantine: Marker, replaced: Replaced) -> Cmd {
+/// Records that `quarantine` has `replaced` this in `database`. Every user may run a script, but some
+/// proxies only with a key.
+pub(crate) fn record(
+    marker_key: &[u8],
+    database: i64,
+    quarantine: Marker,
+    replaced: Replaced,
+) -> Cmd {
     let text = text_of(database, quarantine, replaced);
-    ask(&[b"EVAL", text.as_bytes(), b"0"])
+    ask(&[b"EVAL", text.as_bytes(), b"1", marker_key])
 }
 
 /// Asks for the records that `offer` accepts. [`has_trace`](super::roll::has_trace) reads the reply.

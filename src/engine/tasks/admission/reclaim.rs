@@ -28,8 +28,9 @@ impl AdmissionDriver {
         let quarantine = self.marker_in_quarantine(new);
         if let Some(quarantine) = quarantine.filter(|_| self.engine.core.settings.may_reclaim()) {
             let database = self.engine.endpoints[master].database();
-            let record =
-                replaced::record(database, quarantine, Replaced::of(old.observation().marker));
+            let key = self.engine.group(master).marker_key();
+            let earlier = Replaced::of(old.observation().marker);
+            let record = replaced::record(&key, database, quarantine, earlier);
             drop(self.engine.query_many(master, vec![record]).await);
         }
     }
