@@ -14,6 +14,7 @@ import redis.asyncio
 
 import quorumlock
 from quorumlock import LockHeld, NoQuorum, Redlock, compat
+from quorumlock.compat import _server
 from test_compat_restarts import MARKER, Server
 from test_recipes import recipe, snippet
 
@@ -144,6 +145,9 @@ def test_compat_fails_early_with_redis_pys_error(server, redlock, timeout):
 
 def test_compat_fails_early_behind_a_holder(server):
     server.client.set("k", "holder", ex=60)
+
+    # Only a connected native client knows of the quarantine. The old one may still be backing off.
+    assert _server.server_of(server.client).replace_handle()
     with fails_early(redis.ConnectionError):
         server.client.lock("k", timeout=30, blocking_timeout=WAIT).acquire()
 
@@ -163,12 +167,18 @@ def test_compat_says_when_to_retry_a_single_try(server):
     assert 30 < caught.value.retry_after < 65
 
 
-@pytest.mark.parametrize(("wait", "delay"), [(WAIT, 0.5), (16, 3)], ids=["short", "long"])
-def test_compat_wait_succeeds_after_an_admission(server, wait, delay):
+def test_compat_notices_an_admission_at_its_next_try(server):
+    with pytest.raises(redis.ConnectionError):
+        server.client.lock("k", timeout=30).acquire(blocking_timeout=WAIT)
+    admit(server)
+    assert server.client.lock("k", timeout=30).acquire(blocking=False)
+
+
+def test_long_compat_wait_succeeds_after_an_admission(server):
     with ThreadPoolExecutor(1) as thread:
         lock = server.client.lock("k", timeout=30, thread_local=False)
-        acquired = thread.submit(lock.acquire, blocking_timeout=wait)
-        time.sleep(delay)
+        acquired = thread.submit(lock.acquire, blocking_timeout=16)
+        time.sleep(3)
         admit(server)
         assert acquired.result()
     lock.release()

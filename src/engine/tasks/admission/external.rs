@@ -11,7 +11,7 @@
 //! 4. Nothing interrupts the holder of an evicted key, so its entry is renewed until its release.
 
 use super::{AdmissionDriver, State};
-use crate::engine::shared::{Confirmation, LockState, Recollection, Ruling};
+use crate::engine::shared::{Confirmation, LockState, Recollection, Ruling, until};
 use crate::master::commands::ledger;
 use crate::master::commands::parse::{self, into_result};
 use crate::master::{AdmissionCheck, Fault, FaultKind, Key, ask, eviction, server_time};
@@ -63,6 +63,12 @@ impl AdmissionDriver {
         let known = self.state.borrow().machine.view(MASTER).known;
         if known == Known::Unreadable && !lock.is_watched() {
             self.recheck_admission(MASTER);
+        }
+
+        // A refusal can end a wait early, so it must not be older than an operator's admission.
+        let quarantine_end = self.engine.core.quarantine_end();
+        if quarantine_end > Some(clock::now()) && self.engine.links()[MASTER].is_responsive() {
+            until(self.engine.connect_deadline(), self.refresh(MASTER)).await;
         }
 
         // A failed check makes admission read the marker again, which decides the next round.
