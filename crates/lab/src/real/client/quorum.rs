@@ -51,6 +51,12 @@ pub(super) fn work(
 ) -> Result<(), Failure> {
     runtime()?.block_on(async {
         let redlock = connect(plan, masters).await?;
+
+        // A new handle still looks for a ledger. A fault that caught that request would reveal itself
+        // before the first attempt, which would then only probe.
+        while redlock.status(RESOURCE).await?.answered() < masters.len() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
         control.wait_at(Step::Wants)?;
         for job in jobs(plan, me) {
             // A client that the account rejects must acquire the lock again.
