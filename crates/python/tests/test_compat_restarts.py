@@ -350,7 +350,10 @@ def test_a_restart_leaves_the_ttl_of_an_intact_compat_key_alone(tmp_path, caplog
         assert lost.acquire()
         server.restart()
 
-        # The next acquisition logs the end of the pass.
+        # An earlier acquisition could begin the quarantine itself, which allows no reclaim.
+        servers.wait_until(lost.owned)
+
+        # The next one logs the end of the pass.
         servers.wait_until(
             lambda: not server.is_granted() and "put 1 held lock back" in caplog.text
         )
