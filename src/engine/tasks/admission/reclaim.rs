@@ -47,7 +47,7 @@ impl AdmissionDriver {
         }
     }
 
-    /// Makes the pass that is due, if any. Returns `None` if the next check must try again.
+    /// Makes the pass that is due, if any. One that fails before it is judged stays due for the next check.
     pub(super) async fn reclaim(&self) -> Option<()> {
         let settings = &self.engine.core.settings;
         if !settings.may_reclaim() {
