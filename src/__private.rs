@@ -83,6 +83,20 @@ pub fn age_past_ttl(guard: &crate::any::Guard) -> Option<Duration> {
     age.filter(|_| guard.is_held())
 }
 
+/// Turns the lock's watchdog on or off, and extends the lock once by its TTL.
+///
+/// The guard then tells whether the lock is lost. If the servers do not answer, its validity stays.
+///
+/// # Cancel safety
+/// Once the future has been polled, both steps take effect even if it is dropped.
+pub async fn renew(guard: &crate::any::Guard, watchdog: bool, max_hold: Option<Duration>) {
+    match guard {
+        crate::any::Guard::Redlock(guard) => guard.renew(watchdog, max_hold).await,
+        #[cfg(feature = "postgres")]
+        crate::any::Guard::Postgres(guard) => guard.renew(watchdog, max_hold).await,
+    }
+}
+
 /// As [`Redlock::repair_masters`](crate::Redlock::repair_masters), and calls `before_waiting` unless
 /// it fails without waiting for any quarantine.
 ///

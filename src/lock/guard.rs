@@ -285,6 +285,16 @@ impl Guard {
         }
     }
 
+    /// See [`renew`](crate::__private::renew).
+    pub(crate) async fn renew(&self, watchdog: bool, max_hold: Option<Duration>) {
+        if self.is_held() {
+            self.state().set_watchdog(watchdog, max_hold);
+
+            // The extension's end also files the lock anew in the watchdog's timetable.
+            drop(self.extend_by(self.state().lease()).await);
+        }
+    }
+
     async fn release_inner(&self) -> Result<Released, Error> {
         let state = self.state();
         if state.core.is_forked() {

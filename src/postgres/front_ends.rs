@@ -49,6 +49,11 @@ pub fn count_failed_acquisition(buffer: Arc<Buffer>, connect_error: &Error) {
     trace.failed(connect_error);
 }
 
+/// How many connections the lock's handle may use for locks and waits.
+pub fn connection_limit(held: &Held) -> usize {
+    held.state.pool.limit.get()
+}
+
 /// The lock as messages show it: `"name"`, or `advisory key 7`.
 pub fn show_resource(held: &Held) -> String {
     Names(Some(&held.state.resources)).to_string()

@@ -80,6 +80,13 @@ impl Hold {
         }
     }
 
+    /// Turns automatic extension on or off, and starts a new maximum hold time.
+    #[cfg(feature = "client")]
+    pub(crate) fn set_watchdog(&mut self, watchdog: bool, longest: Option<Duration>, now: Moment) {
+        self.extend_at = watchdog.then(|| third_after_send(&self.lease, self.valid_until));
+        self.max_hold_at = longest.map(|span| now.plus(span));
+    }
+
     /// Records that an extension is in flight; no other is requested until it ends.
     pub fn handle_extension_begun(&mut self) {
         self.in_flight = self.in_flight.saturating_add(1);
@@ -413,6 +420,19 @@ mod tests {
         assert_eq!(hold.poll(at(100)), HoldAction::WaitUntil(at(290)));
         assert!(!hold.is_watched());
         assert_eq!(hold.poll(at(290)), HoldAction::Lose(Loss::HeldTooLong));
+    }
+
+    #[test]
+    #[cfg(feature = "client")]
+    fn a_watchdog_that_is_turned_on_again_has_a_new_longest_hold() {
+        let mut hold = hold(true, Some(50));
+        hold.set_watchdog(false, None, at(10));
+        assert_eq!(hold.poll(at(100)), HoldAction::WaitUntil(at(290)));
+        assert_eq!(hold.clone().poll(at(290)), HoldAction::Lose(Loss::Expired));
+
+        hold.set_watchdog(true, Some(Duration::from_millis(50)), at(110));
+        assert_eq!(hold.poll(at(110)), HoldAction::Extend);
+        assert!(hold.may_extend(at(159)) && !hold.may_extend(at(160)));
     }
 
     #[test]

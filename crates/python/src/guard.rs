@@ -6,7 +6,7 @@ use crate::operation::Operation;
 use crate::process::{ProcessLocal, is_exiting, runtime};
 use crate::status::unix_time;
 use pyo3::prelude::*;
-use quorumlock::__private::{Text, age_past_ttl, show_resource};
+use quorumlock::__private::{Text, age_past_ttl, connection_limit, renew, show_resource};
 use quorumlock::guarded::Proof;
 use quorumlock::{Period, Released, any};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::task::JoinError;
 pub(crate) struct Guard {
     inner: Arc<any::Guard>,
     job: Option<Job>,
-    /// Whether a release has begun.
+    /// Whether a release has begun, or has been left to another guard.
     ending: Arc<AtomicBool>,
     /// A second reference to `inner`. It is leaked at exit and in a forked child, so that the guard's
     /// destructor does not release the lock there.
@@ -76,9 +76,10 @@ impl Guard {
         age_past_ttl(&self.inner).map(|age| age.as_secs_f64())
     }
 
-    /// Returns each fenced resource with its fencing token.
-    fn fences(&self) -> Vec<(Vec<u8>, u64)> {
-        let fields = |proof: Proof| (proof.resource().to_vec(), proof.fence().number());
+    /// Returns each fenced resource with its fencing token and its owner token.
+    fn fences(&self) -> Vec<(Vec<u8>, u64, &str)> {
+        let token = self.inner.token();
+        let fields = |proof: Proof| (proof.resource().to_vec(), proof.fence().number(), token);
         match &*self.inner {
             any::Guard::Redlock(guard) => {
                 let proofs = guard.resources().filter_map(|name| guard.proof_of(name));
@@ -133,6 +134,32 @@ impl Guard {
                 _ => Err(Failure::needs_redis("extend()")),
             }
         })
+    }
+
+    /// Turns the watchdog on or off, and starts one extension, which fails only if the lock is lost.
+    #[pyo3(signature = (*, watchdog, max_hold = None))]
+    fn renew(&self, watchdog: bool, max_hold: Option<Duration>) -> PyResult<Operation> {
+        let guard = Arc::clone(&self.inner);
+        Ok(Operation::started(async move {
+            renew(&guard, watchdog, max_hold).await;
+            loss(&guard.held()).map_or(Ok(()), Err)
+        })?)
+    }
+
+    /// Returns a guard for the same lock, which the tethers of this one no longer release.
+    fn transfer(&self) -> Self {
+        self.ending.store(true, Ordering::Relaxed);
+        let mut successor = self.share();
+        successor.ending = Arc::default();
+        successor
+    }
+
+    /// How many locks the client can hold at once, if each takes a connection.
+    fn connection_limit(&self) -> Option<usize> {
+        match self.inner.held() {
+            any::Held::Postgres(held) => Some(connection_limit(&held)),
+            _ => None,
+        }
     }
 
     /// Starts the release, which fails unless the lock was held until now.

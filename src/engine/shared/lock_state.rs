@@ -234,6 +234,11 @@ impl LockState {
         self.update(|hold| hold.is_ended())
     }
 
+    /// The watchdog learns of this at the end of the next extension.
+    pub(crate) fn set_watchdog(&self, watchdog: bool, max_hold: Option<Duration>) {
+        self.update(|hold| hold.set_watchdog(watchdog, max_hold, clock::now()));
+    }
+
     /// Whether the maximum hold time allows another extension.
     pub(crate) fn may_extend(&self) -> bool {
         self.update(|hold| hold.may_extend(clock::now()))

@@ -34,6 +34,13 @@ impl Guard {
         &self.state.trace
     }
 
+    /// See [`renew`](crate::__private::renew).
+    pub(crate) async fn renew(&self, watchdog: bool, max_hold: Option<Duration>) {
+        if self.is_held() {
+            leak_on_fork(self.state.renew(watchdog, max_hold)).await;
+        }
+    }
+
     /// The name that is locked, or its numbers as text.
     pub fn resource(&self) -> &[u8] {
         self.state.resources.first()

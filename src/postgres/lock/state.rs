@@ -22,7 +22,7 @@ use crate::sys::{clock, lock};
 use crate::telemetry::{By, HoldTrace};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::sync::{Notify, SetOnce};
+use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::time::{sleep, timeout};
 
 /// Timers stop while the host is suspended, so the clock is read at least this often.
@@ -174,6 +174,28 @@ impl LockState {
                 }
             }
         }
+    }
+
+    /// Turns the watchdog on or off, and waits for one extension, as long as for a release.
+    pub(super) async fn renew(self: &Arc<Self>, watchdog: bool, max_hold: Option<Duration>) {
+        {
+            let mut hold = self.current();
+            hold.set_watchdog(watchdog, max_hold, clock::now());
+            hold.handle_extension_begun();
+        }
+
+        let (state, (done, extended)) = (Arc::clone(self), oneshot::channel::<()>());
+        self.pool.spawn(async move {
+            Arc::clone(&state).extend().await;
+
+            // A terminated backend fails the ping before its connection is seen to close.
+            let fault = lock(&state.extension_fault).as_ref().map(Fault::kind);
+            if fault == Some(FaultKind::Terminated) {
+                state.session.ended().await;
+            }
+            drop(done);
+        });
+        drop(timeout(RESPONSE_TIMEOUT, extended).await);
     }
 
     /// Needs no timeout: the watchdog or the release closes an unresponsive session.
