@@ -63,3 +63,7 @@ class Bank:
     def total(self):
         with engine_for(self.url) as engine, engine.connect() as db:
             return int(db.exec_driver_sql("SELECT sum(balance) FROM accounts").scalar_one())
+
+    def count(self, table):
+        with engine_for(self.url) as engine, engine.connect() as db:
+            return db.exec_driver_sql(f"SELECT count(*) FROM {table}").scalar_one()

@@ -1,4 +1,4 @@
-"""The manual's advice on Django's transactions and on stale rows, on PostgreSQL."""
+"""A lock outlasts the Django transaction that its block has written through."""
 
 import textwrap
 
@@ -6,8 +6,6 @@ import psycopg
 import pytest
 import sqlalchemy
 from sqlalchemy import orm
-
-from test_recipes import snippet
 
 # `add_to_balance` reads and then writes, so only the lock keeps two requests from losing an update.
 SITE = """
@@ -18,12 +16,13 @@ from django.http import HttpResponse
 options = psycopg.conninfo.conninfo_to_dict({database!r})
 default = dict(ENGINE="django.db.backends.postgresql", NAME="postgres", OPTIONS=options)
 django.conf.settings.configure(
-    DATABASES=dict(default=default | dict(ATOMIC_REQUESTS=True)),
+    DATABASES=dict(default=default | dict(ATOMIC_REQUESTS=True), other=default),
     ROOT_URLCONF="__main__",
     ALLOWED_HOSTS=["testserver"],
     SECRET_KEY="test",
 )
 django.setup()
+redlock = quorumlock.Redlock({urls!r}, **{options!r})  # After the set-up, as in a project.
 logging.getLogger("django.request").disabled = True
 
 class Account(models.Model):
@@ -52,8 +51,15 @@ def post(_=None):
 
 def state():
     return redlock.status("account:" + key).state
+
+@redlock.locked("account:{{account}}", wait=60)
+def deposit(request, account):
+    add_to_balance(account)
+    return HttpResponse()
+
+def lock():
+    return redlock.lock("account:" + key, wait=0)
 """
-RECIPE = snippet("def deposit") + "serve(deposit)\n"
 
 
 @pytest.fixture
@@ -67,83 +73,162 @@ def balance(database, key):
 
 
 @pytest.fixture
-def site(program, database, balance):
+def site(program, fleet, database, balance):
     """Starts a program with a Django project that has `ATOMIC_REQUESTS`."""
 
-    def start(*parts, **options):
-        code = "".join(map(textwrap.dedent, parts))
-        return program(SITE.format(database=database) + code, **options)
+    def start(code, urls=fleet.urls):
+        site = SITE.format(database=database, urls=urls, options=fleet.options(urls))
+        return program(site + textwrap.dedent(code))
 
     return start
 
 
-def test_recipe_keeps_every_update(site, balance, urls):
+def test_decorated_view_keeps_every_update(site, balance, urls):
     code = """
+        def slow_to_commit(request, account):
+            response = deposit(request, account)
+            time.sleep(0.005)
+            return response
+
+        serve(slow_to_commit)
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
             print(list(pool.map(post, range(100))).count(200))
     """
-    site(RECIPE, code, urls=urls).finish("100\n")
+    site(code, urls=urls).finish("100\n")
     assert balance() == 100
 
 
-def test_recipe_frees_the_lock_after_a_rollback_unlike_on_commit(site, balance):
+def test_rollback_releases_and_a_loss_rolls_back(site, balance):
     code = """
-        def add_to_balance(account, add=add_to_balance):
-            add(account)
+        def failing(request, account):
+            deposit(request, account)
+            print(state())
             raise ValueError
 
-        print(post(), state())
+        serve(failing)
+        print(post())
+        lock().acquire().release()
 
-        def with_on_commit(request, account):
-            held = redlock.lock("account:" + account).acquire()
-            transaction.on_commit(held.release)
-            add_to_balance(account)
-
-        serve(with_on_commit)
-        print(post(), state())
+        import quorumlock.testing
+        logging.disable()
+        with quorumlock.testing.InMemory(replacing=redlock) as masters:
+            after_read = lambda: masters.steal("account:" + key)
+            serve(deposit)
+            print(post())
     """
-    site(RECIPE, code).finish("500 free\n500 held\n")
+    site(code).finish("held\n500\n500\n")
     assert balance() == 0
 
 
-@pytest.mark.parametrize(
-    "outer", ["transaction.non_atomic_requests(transaction.atomic(view))", "view"]
-)
-def test_lock_inside_a_transaction_loses_an_update(site, balance, outer):
-    """The transaction is that of `atomic` or of `ATOMIC_REQUESTS`."""
-    code = f"""
-        reads = []
+def test_callbacks_find_the_lock_free_and_the_transaction_enters_again(site, balance):
+    code = """
+        import celery
 
-        def after_read():
-            reads.append(True)
-            if len(reads) == 2:
-                both_have_read.set()
+        @celery.Celery().task
+        def task():
+            deposit(None, key)
 
-        def view(request, account):
-            with redlock.lock("account:" + account):
-                add_to_balance(account)
-            both_have_read.wait()  # The commit is slow.
-            return HttpResponse()
-
-        both_have_read = threading.Event()
-        serve({outer})
-        with concurrent.futures.ThreadPoolExecutor(2) as pool:
-            print(*pool.map(post, range(2)))
+        with transaction.atomic():
+            with lock():
+                transaction.on_commit(lambda: print(state()))
+                add_to_balance(key)
+            task.apply().get()
+            with redlock.lock([key, "account:" + key], wait=0):
+                add_to_balance(key)
+            print(state())
     """
-    site(code).finish("200 200\n")
-    assert balance() == 1
+    site(code).finish("held\nfree\n")
+    assert balance() == 3
 
 
-def test_lock_outside_a_transaction_lasts_until_the_commit(site):
-    code = f"""
-        payment = "account:" + key
+def test_savepoints(site):
+    code = """
+        def fail_in_savepoint(work):
+            with transaction.atomic():
+                work()
+                transaction.set_rollback(True)
 
-        def charge_unless_charged(payment):
-            transaction.on_commit(lambda: print(state()))
+        with transaction.atomic():
+            fail_in_savepoint(lambda: deposit(None, key))
+            with redlock.lock(["account:" + key], wait=0) as held:
+                pass
+            print(held.is_held)
 
-        exec({snippet("commits, then releases")!r})
+            with transaction.atomic(), lock():
+                fail_in_savepoint(lambda: add_to_balance(key))
+                add_to_balance(key)
+            fail_in_savepoint(lambda: deposit(None, key))
+            print(state())
+        print(state())
     """
-    site(code).finish("held\n")
+    site(code).finish("False\nheld\nfree\n")
+
+
+def test_lock_waits_for_the_databases_that_were_written(site):
+    code = """
+        with transaction.atomic(using="other"):
+            with transaction.atomic(), lock():
+                Account.objects.using("other").get()
+                add_to_balance(key)
+            print(state())
+
+            with transaction.atomic(), lock():
+                Account.objects.using("other").create(name="new", balance=0)
+                add_to_balance(key)
+            print(state())
+        print(state())
+    """
+    site(code).finish("free\nheld\nfree\n")
+
+
+def test_async_block_inside_a_transaction(site):
+    code = """
+        from asgiref.sync import async_to_sync, sync_to_async
+
+        async def work():
+            async with lock():
+                await sync_to_async(add_to_balance)(key)
+
+        with transaction.atomic():
+            async_to_sync(work)()
+            async_to_sync(work)()
+            print(state())
+        print(state())
+    """
+    site(code).finish("held\nfree\n")
+
+
+def test_lock_ends_with_its_block_where_no_commit_is_announced(site):
+    code = """
+        import unittest
+
+        class Test(django.test.TestCase):
+            def runTest(self):
+                with transaction.atomic():
+                    deposit(None, key)
+                    print(state())
+
+        assert unittest.TestSuite([Test()]).run(unittest.TestResult()).wasSuccessful()
+
+        transaction.set_autocommit(False)
+        with transaction.atomic():
+            deposit(None, key)
+            print(state())
+    """
+    site(code).finish("free\nfree\n")
+
+
+def test_applications_wrappers_are_undisturbed(site):
+    code = """
+        seen = []
+        wrapper = lambda execute, sql, *rest: seen.append(sql) or execute(sql, *rest)
+        with django.db.connection.execute_wrapper(wrapper), transaction.atomic():
+            deposit(None, key)
+        with transaction.atomic():
+            deposit(None, key)
+            print(len(seen), state())
+    """
+    site(code).finish("2 held\n")
 
 
 def test_row_from_before_the_lock_is_stale_until_it_is_refreshed(site):

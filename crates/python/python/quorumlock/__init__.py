@@ -1,15 +1,15 @@
 """Distributed locks on Redis, Valkey or PostgreSQL.
 
     redlock = quorumlock.Redlock(["redis://a", "redis://b", "redis://c"])
-    with redlock.lock("payment:4821", ttl=30, wait=5, fenced=True) as held:
+    with redlock.lock("account:7", wait=5, fenced=True) as held:
         charge(fence=held.fence)
 
 A native thread extends the lock, so it stays held while the GIL or the event loop is blocked. A
 paused process can still lose it, so let the database check the fencing token where that matters:
-before you read what decides a write, and with every write.
+before you read what decides a write, and with every write. `Redlock.transaction` does that.
 
-See also the modules `barriers` (PostgreSQL), `compat` (redis-py's interface), `metrics` and
-`testing`.
+See also the modules `barriers` (PostgreSQL), `compat` (redis-py's interface), `django`, `metrics`
+and `testing`.
 """
 
 from . import _native
@@ -18,6 +18,7 @@ from ._backend import _initialize
 from ._client._election import Election, Observer
 from ._client._redlock import Redlock, Stats
 from ._client._status import Status
+from ._client._transaction import Transaction
 from ._errors import (
     AlreadyDone,
     Closed,
@@ -63,6 +64,7 @@ __all__ = [
     "Redlock",
     "Stats",
     "Status",
+    "Transaction",
     "Unavailable",
     "current",
 ]

@@ -6,6 +6,7 @@ import contextlib
 import os
 import sys
 import weakref
+from collections.abc import Hashable
 from datetime import timedelta
 from typing import TypeVar
 
@@ -58,6 +59,12 @@ class Connection:
     @property
     def active_settings(self) -> Settings:
         return self.replacements[-1].active_settings if self.replacements else self.settings
+
+    @property
+    def servers(self) -> Hashable:
+        """Equal for the clients in this process whose locks are the same."""
+        settings = self.active_settings
+        return self.health if settings.in_memory else (settings.prefix, *settings.urls)
 
     @property
     def client(self) -> _native.Client:

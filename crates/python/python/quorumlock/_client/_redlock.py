@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, ParamSpec, Self, TypeVar, Unpack, cast, overload
+from uuid import UUID
 
 from .._backend import _settings
 from .._backend._connection import Connection
@@ -18,8 +19,10 @@ from .._options._advisory import AdvisoryKey, Resource, redis_name, wrong_resour
 from .._options._arguments import Duration, Name, duration
 from .._options._request import LockOptions, OtherOptions, Request, Resources
 from .._runtime._wait import wait, wait_async
+from .._transactions import _libraries
 from ._election import Election
 from ._status import Status, status_from_native, time_from_native
+from ._transaction import FencedLock, TransactionRequest
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -117,6 +120,7 @@ class Redlock:
             identity=identity,
         )
         self._connection = Connection(settings)
+        _libraries.watch()  # As early as possible, to see the transactions begin.
 
     @overload
     def lock(
@@ -185,6 +189,50 @@ class Redlock:
             return decorate(function, lambda *a, **kw: self.lock(name_of(*a, **kw), **options))
 
         return Decorator(decorator)
+
+    def transaction(
+        self,
+        db: object,
+        resource: Resources,
+        *,
+        once: str | int | UUID | None = None,
+        payload: str | bytes | None = None,
+        wait: Duration | None = None,
+        ttl: Duration | None = None,
+        namespace: str = "",
+    ) -> TransactionRequest:
+        """Returns a block, for `with` or `async with`, whose writes to PostgreSQL happen once.
+
+        It takes a fenced lock, begins a transaction, presents the token and claims the key. After
+        the block, it commits and releases. An exception rolls back, and frees the key for a retry.
+
+            with redlock.transaction(db, "account:7", once=payment, payload=body, wait=5) as tx:
+                if tx.first:
+                    charge(tx.db)
+
+        An open transaction is joined with a savepoint, and its owner commits. The exception is one
+        that a session's earlier query has begun implicitly: this call commits that.
+
+        Before the block, it raises `Unavailable`, `barriers.StaleFence` or `barriers.KeyConflict`.
+        From then on the database keeps other holders out, so a loss of the lock is only logged.
+        The transaction may be idle for 30 s, unless the server has a limit of its own.
+
+        It needs the tables of `barriers.install`, or of the Django app `quorumlock.django`.
+
+        Args:
+            db: What `barriers` accepts; or an engine, a `sessionmaker` or a pool, from which it
+                takes a connection only once it has the lock.
+            resource: As for `lock`: what the work changes, or a list.
+            once: The request's ID, unique in the database. A repeat gets `tx.first == False`.
+            payload: What the request asks for. A repeat with another one raises `KeyConflict`.
+            wait: As for `lock`.
+            ttl: As for `lock`.
+            namespace: As for `barriers.fence`.
+        """
+        request = Request(resource, LockOptions(fenced=True, wait=wait, ttl=ttl))
+        self._connection.check_backend(request)
+        lock = FencedLock(self._connection, request)
+        return TransactionRequest(lock, db, once, payload, namespace)
 
     def holder(self, resource: Name) -> Holder | None:
         """Returns who holds the lock, or `None` if it is free or its holder has no record.

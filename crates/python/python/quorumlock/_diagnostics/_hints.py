@@ -19,6 +19,10 @@ _OTHER_OWNER = (
     " within one; if the holder waits for this work, let it call the work directly, or take no"
     " lock here"
 )
+_KEPT = (
+    "a block has written through a transaction that is still open, and the lock is kept until that"
+    " commits or closes"
+)
 _NOT_REENTRANT = (
     "if this same thread or task holds it, use two blocks that both have reentrant=True"
 )
@@ -29,6 +33,7 @@ class Hold(Protocol):
 
     request: Request
     task: TaskRef | None
+    is_kept: bool
 
 
 def running_task() -> TaskRef | None:
@@ -42,6 +47,9 @@ def for_own_lock(request: Request, blocked: TaskRef | None, holds: Sequence[Hold
     """`blocked` is the task that waits synchronously, if any. `holds` are all of its client."""
     wanted = set(request.resources)
     rivals = [hold for hold in holds if not wanted.isdisjoint(hold.request.resources)]
+
+    if rivals and all(rival.is_kept for rival in rivals):
+        return [_KEPT]
 
     hints = []
     if any(_is_other_task_of_loop(rival.task, blocked) for rival in rivals):

@@ -13,7 +13,7 @@ import warnings
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from .._errors import Error, LockLost, NoQuorum, from_native
 from .._native import Acquisition, Client, Guard, Notifier, Operation
@@ -21,6 +21,9 @@ from .._options._request import Request
 from .._runtime import _clock, _threads
 from .._runtime._wait import Dispatcher, wait_for_keys
 from . import _hints, _reporter
+
+if TYPE_CHECKING:
+    from .._transactions._recorder import Recorder
 
 log = logging.getLogger("quorumlock")
 
@@ -138,6 +141,10 @@ class Watch:
 
     # For how many seconds the lock may outlive its `Held` unreported; `None` means for ever.
     grace: float | None = None
+    # Whether its block has ended, and only a transaction keeps it.
+    is_kept = False
+    # What its blocks write, if a transaction could outlast them.
+    recorder: "Recorder | None" = None
     _has_logged_age = False
     _is_collected = False
     _collected_since: float | None = None
@@ -165,13 +172,18 @@ class Watch:
             self.stop()
             raise
 
+    def tick(self, now: float) -> None:
+        self.await_end()
+        self.report_if_past_ttl()
+        self.report_if_forgotten(now)
+
     def await_end(self) -> None:
         if not self._ended:
             self._ended = self.guard.ended()
             self._monitor.when_ready(self._ended, self.handle_end)
 
     def stop(self) -> None:
-        self._holder = None
+        self._holder = self.recorder = None
         self._monitor.watches.pop(self, None)
         if self._ended:  # Last: until then, the lock's end calls this again.
             self._monitor.close(self._ended)
@@ -322,9 +334,7 @@ class Monitor(Dispatcher):
             queues.setdefault((wait.health, wait.request.names), []).append(wait)
         for watch in self.watches.copy():
             used[watch.health] = watch.request.first
-            watch.await_end()
-            watch.report_if_past_ttl()
-            watch.report_if_forgotten(now)
+            watch.tick(now)
         for health, resource in used.copy().items():
             health.probe(self, resource, now)
         for queue in queues.values():

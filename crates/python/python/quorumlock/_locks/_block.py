@@ -73,7 +73,8 @@ class Block:
         try:
             if raised is not None and self._pid == os.getpid() and is_own_success(raised):
                 raised = None
-            return self.held._start_release(finished=self.held._is_finished(raised)), raised
+            finished = self.held._is_finished(raised)
+            return self.held._start_release(finished=finished, may_keep=True), raised
         except BaseException:
             self.held._abandon()
             raise

@@ -72,7 +72,7 @@ class Held(Generic[Fence]):
     @property
     def fences(self) -> dict[HeldResource, int]:
         """The fencing token of each resource; empty unless the lock is fenced."""
-        numbers = (number for _, number in self._guard.fences())
+        numbers = (number for _, number, _ in self._guard.fences())
         return dict(zip(self.resources, numbers, strict=False))
 
     @property
@@ -190,7 +190,14 @@ class Held(Generic[Fence]):
     def _start_extension(self, span: Duration) -> Operation[float]:
         return self._guard.extend(duration("span", span))
 
-    def _start_release(self, *, finished: bool = False) -> Operation[str | None]:
+    def _start_release(
+        self, *, finished: bool = False, may_keep: bool = False
+    ) -> Operation[str | None]:
+        """With `may_keep`, the open transactions that have written under the lock take it over."""
+        recorder = self._watch.recorder if may_keep else None
+
         # Stopping first spares the monitor's thread a wake-up.
         self._watch.stop()
+        if recorder and (extension := recorder.keep(self._watch)):
+            return extension
         return self._guard.release(finished=finished)

@@ -3,7 +3,7 @@
 import asyncio
 import contextvars
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
@@ -11,9 +11,12 @@ from .._backend._connection import Connection
 from .._diagnostics._monitor import Watch, log
 from .._diagnostics._thread_pool import warn_if_in_dependency
 from .._errors import InvalidArgument
-from .._native import Guard
+from .._native import Acquisition, Guard
 from .._options._request import Request
 from .._stack import _callers, _statement
+from .._transactions import _kept, _libraries, _owners
+from .._transactions._recorder import Recorder
+from .._transactions._reentry import Reentry
 from . import _nesting
 from ._block import Block
 from ._decorator import call_under, decorate
@@ -31,11 +34,16 @@ class Lock(Generic[Fence]):
     Threads and tasks can share one, and each use is an acquisition of its own. So a holder that
     asks again waits for itself, unless both requests have `reentrant=True`.
 
+    If a block has written through a Django or SQLAlchemy transaction that is still open, an
+    exclusive lock is kept until that transaction ends, for one TTL at most.
+
     It holds nothing until it is entered, so `if` on it raises `TypeError`.
 
     Once a loss is noticed, an `async with` body is cancelled, and leaving either kind of block
     raises `LockLost`. An exception from the body takes precedence and gets the loss as a note.
     """
+
+    _block_type = Block
 
     def __init__(self, connection: Connection, request: Request) -> None:
         self._connection = connection
@@ -68,9 +76,9 @@ class Lock(Generic[Fence]):
         """
         self._require_no_block()
         warn_if_in_dependency(self._request)
-        acquisition = self._connection.acquire(self._request)
+        acquisition = self._start()
         try:
-            return self._held(self._connection.finish(acquisition, self._request))
+            return self._held(self._finish(acquisition))
         except BaseException:
             acquisition.abandon()
             raise
@@ -78,9 +86,9 @@ class Lock(Generic[Fence]):
     async def acquire_async(self) -> Held[Fence]:
         """As `acquire`. Cancellation rolls the attempt back."""
         self._require_no_block()
-        acquisition = self._connection.acquire(self._request)
+        acquisition = self._start()
         try:
-            guard = await self._connection.finish_async(acquisition, self._request)
+            guard = await self._finish_async(acquisition)
             return self._held(guard)
         except BaseException:
             acquisition.abandon()
@@ -100,9 +108,9 @@ class Lock(Generic[Fence]):
         The manual has recipes for that.
         """
         client = self._connection.client
-        acquisition = self._connection.acquire(self._request)
+        acquisition = self._start()
         try:
-            guard = await self._connection.finish_async(acquisition, self._request)
+            guard = await self._finish_async(acquisition)
             block = self._block(guard)
         except BaseException:
             acquisition.abandon()
@@ -124,15 +132,20 @@ class Lock(Generic[Fence]):
             return result
 
         # In a shared pool, the holder could queue behind threads that wait for its lock.
-        executor = ThreadPoolExecutor(1, "quorumlock")
+        executor, context = ThreadPoolExecutor(1, "quorumlock"), contextvars.copy_context()
         try:
-            running = executor.submit(contextvars.copy_context().run, run)
+            running = executor.submit(context.run, run)
         except RuntimeError:  # No thread has started.
             acquisition.abandon()
             raise
         finally:
             executor.shutdown(wait=False)
-        return await asyncio.shield(asyncio.wrap_future(running))
+
+        try:
+            return await asyncio.shield(asyncio.wrap_future(running))
+        finally:
+            if _kept.locks:
+                _owners.adopt_from(context)
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         decorated = decorate(function, lambda *args, **kwargs: self)
@@ -147,10 +160,10 @@ class Lock(Generic[Fence]):
             return nested
 
         warn_if_in_dependency(self._request)
-        acquisition = self._connection.acquire(self._request)
+        acquisition = self._start()
         block = None
         try:
-            block = self._block(self._connection.finish(acquisition, self._request))
+            block = self._block(self._finish(acquisition))
             return self._enter(block, statement, scope)
         except BaseException:
             acquisition.abandon()
@@ -177,10 +190,10 @@ class Lock(Generic[Fence]):
         if scope and (nested := self._nest(scope, statement, task)):
             return nested
 
-        acquisition = self._connection.acquire(self._request)
+        acquisition = self._start()
         block = None
         try:
-            guard = await self._connection.finish_async(acquisition, self._request)
+            guard = await self._finish_async(acquisition)
             block = self._block(guard)
             block.cancel_on_loss(task)
             return self._enter(block, statement, scope)
@@ -200,6 +213,21 @@ class Lock(Generic[Fence]):
         block: Block | None = None,
     ) -> Coroutine[Any, Any, None]:
         return (block or self._leave()).leave_async(raised)
+
+    def _start(self) -> Acquisition[Guard] | Reentry:
+        if _kept.locks and (reentry := Reentry.of(self._connection, self._request)):
+            return reentry
+        return self._connection.acquire(self._request)
+
+    def _finish(self, acquisition: Acquisition[Guard] | Reentry) -> Guard:
+        if isinstance(acquisition, Reentry):
+            return acquisition.finish()
+        return self._connection.finish(acquisition, self._request)
+
+    def _finish_async(self, acquisition: Acquisition[Guard] | Reentry) -> Awaitable[Guard]:
+        if isinstance(acquisition, Reentry):
+            return acquisition.finish_async()
+        return self._connection.finish_async(acquisition, self._request)
 
     def _scope(self) -> Scope | None:
         """Identifies the locks in which this request can nest, if it is reentrant."""
@@ -229,10 +257,14 @@ class Lock(Generic[Fence]):
 
     def _block(self, guard: Guard) -> Block:
         """Returns the first block of a new lock."""
-        if not self._request.reentrant:
-            return Block(Held(self._watch(guard), in_block=True))
+        watch = self._watch(guard)
+        if _libraries.watch() and self._request.can_outlast_block:
+            watch.recorder = Recorder(self._connection)
 
-        nest = Nest(self._watch(guard), self._connection.active_settings)
+        if not self._request.reentrant:
+            return self._block_type(Held(watch, in_block=True))
+
+        nest = Nest(watch, self._connection.active_settings)
         held: NestedHeld[Fence] = NestedHeld(nest, self._request)
         held._join(guard.tether())
         return Block(held)

@@ -196,7 +196,7 @@ class NestedHeld(Held[Fence]):
 
     @property
     def fences(self) -> dict[HeldResource, int]:
-        numbers = (number for _, number in self._guard.fences())
+        numbers = (number for _, number, _ in self._guard.fences())
         held = dict(zip(self._watch.request.resources, numbers, strict=False))
         asked = zip(self.resources, self._request.resources, strict=True)
         return {name: held[resource] for name, resource in asked if resource in held}
@@ -224,9 +224,11 @@ class NestedHeld(Held[Fence]):
             self.check()
         return super()._start_extension(span)
 
-    def _start_release(self, *, finished: bool = False) -> Operation[str | None]:
+    def _start_release(
+        self, *, finished: bool = False, may_keep: bool = False
+    ) -> Operation[str | None]:
         if self._leave():
-            return super()._start_release()
+            return super()._start_release(may_keep=may_keep)
         return cast(Operation[str | None], self._departure)
 
     def _abandon(self) -> None:

@@ -1,10 +1,11 @@
 """The options of a lock."""
 
+import copy
 import inspect
 import re
 from collections.abc import Callable, Iterable
 from datetime import time, timedelta
-from typing import Any, Literal, TypedDict, get_args
+from typing import Any, Literal, Self, TypedDict, get_args
 from zoneinfo import ZoneInfo
 
 from .._errors import InvalidArgument, LockLost
@@ -110,6 +111,18 @@ class Request:
     def __str__(self) -> str:
         more = len(self.names) - 1
         return f"{self.names[0]!r:.200}" + (f" and {more} more" if more else "")
+
+    @property
+    def can_outlast_block(self) -> bool:
+        """Whether a transaction that writes under the lock keeps it."""
+        return not (self.shared or self.permits or self.is_periodic or self.campaign)
+
+    def only(self, resources: list[Key]) -> Self:
+        """The same request for some of its resources."""
+        part = copy.copy(self)
+        names = dict(zip(self.resources, self.names, strict=True))
+        part.resources, part.names = resources, tuple(names[each] for each in resources)
+        return part
 
     @property
     def caller(self) -> int:

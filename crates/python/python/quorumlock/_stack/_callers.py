@@ -12,6 +12,10 @@ import threading
 import weakref
 from contextvars import ContextVar
 from types import FrameType
+from typing import Any
+
+# A call in a `ThreadPoolExecutor`.
+Job = weakref.ref[Any]
 
 _numbers = itertools.count()
 # A job and its number. Other jobs get copies of a context, so the number alone is not enough.
@@ -44,11 +48,15 @@ def _running_job() -> object:
     except RuntimeError:  # No event loop is running.
         pass
 
-    # An executor runs all calls of a thread in one context. Only the stack tells them apart.
+    return executor_job() or threading.get_ident()
+
+
+def executor_job() -> Job | None:
+    """An executor runs all calls of a thread in one context. Only the stack tells them apart."""
     frame: FrameType | None = sys._getframe().f_back
     while frame is not None:
         if frame.f_code.co_qualname == "_WorkItem.run":
             if frame.f_globals.get("__name__") == "concurrent.futures.thread":
                 return weakref.ref(frame.f_locals["self"])
         frame = frame.f_back
-    return threading.get_ident()
+    return None

@@ -1,5 +1,7 @@
 """The fencing check and idempotency keys, in the transaction of a PostgreSQL connection.
 
+`Redlock.transaction` makes both checks for you. By hand, they are:
+
     with redlock.lock("account:7", fenced=True) as held, db.transaction():
         barriers.fence(db, held)  # before anything is read
         if barriers.once(db, "payment:4821", "7 pays 100").first:
@@ -55,6 +57,7 @@ _FENCE = "/*NO LOAD BALANCE*/ SELECT quorumlock.fence({}, {}, {})"
 _FENCE_IN = "/*NO LOAD BALANCE*/ SELECT quorumlock.fence({}, {}, {}, {})"
 _ONCE = "/*NO LOAD BALANCE*/ SELECT first, result FROM quorumlock.once({}, {})"
 _STORE = "/*NO LOAD BALANCE*/ SELECT quorumlock.store({}, {})"
+_NOT_INSTALLED = "call barriers.install first, or in Django migrate the app quorumlock.django"
 _STILL_HELD = (
     " (hint: the lock is still held. If a service with another prefix or other masters uses this"
     " name, pass namespace=. If the masters were recreated or have lost their counters, continue"
@@ -165,7 +168,7 @@ def _refusals(held: Held | None = None) -> Iterator[None]:
                 raise KeyConflict(message) from error
             # No such schema, function or table. In a pipeline, it may be one of the caller's.
             case ("3F000" | "42883" | "42P01", message, _) if "quorumlock" in message:
-                raise ConfigurationError(f"{message}: call barriers.install first") from error
+                raise ConfigurationError(f"{message}: {_NOT_INSTALLED}") from error
         raise
 
 
@@ -194,12 +197,12 @@ def _fences(held: Held, namespace: str) -> list[Statement]:
     if not fences:
         raise InvalidArgument("the lock has no fencing token; acquire it with fenced=True")
     # Older installations have only the function without a namespace.
-    query, rest = (_FENCE_IN, (held.token, namespace)) if namespace else (_FENCE, (held.token,))
-    return [Statement(query, (_resource_text(name), number, *rest)) for name, number in fences]
+    query, rest = (_FENCE_IN, [namespace]) if namespace else (_FENCE, [])
+    return [Statement(query, (_text_of(name), *tokens, *rest)) for name, *tokens in fences]
 
 
-def _resource_text(resource: bytes) -> str:
-    """Spells a name as the Rust library does: as text if possible, or else as `bytea`."""
+def _text_of(resource: bytes) -> str:
+    """Spells bytes as the Rust library does: as text if possible, or else as `bytea`."""
     if b"\0" not in resource and not resource.startswith(b"\\x"):
         with contextlib.suppress(UnicodeDecodeError):
             return resource.decode()

@@ -31,31 +31,29 @@ class Refusal(NamedTuple):
 
 
 def execute(db: Any, statement: Statement) -> Row:
-    if _is(db, "psycopg", "Connection"):
+    if is_a(db, "psycopg", "Connection"):
         return _psycopg(db, statement)
-    if _is(db, "psycopg2.extensions", "connection"):
+    if is_a(db, "psycopg2.extensions", "connection"):
         return _psycopg2(db, statement)
-    if _is(db, "django.db.backends.base.base", "BaseDatabaseWrapper") or _is(
-        db, "django.utils.connection", "ConnectionProxy"
-    ):
+    if is_django(db):
         return _django(db, statement)
-    if _is(db, "sqlalchemy.orm", "Session", "scoped_session"):
+    if is_a(db, "sqlalchemy.orm", "Session", "scoped_session"):
         return _session(db() if callable(db) else db, statement)
-    if _is(db, "sqlalchemy.engine", "Connection"):
+    if is_a(db, "sqlalchemy.engine", "Connection"):
         return _sqlalchemy(db, statement)
     expected = "a connection of psycopg, psycopg2, Django or SQLAlchemy, or a Session"
     raise wrong_type("db", f"{expected} (an asynchronous one needs the `_async` function)", db)
 
 
 async def execute_async(db: Any, statement: Statement) -> Row:
-    if _is(db, "psycopg", "AsyncConnection"):
+    if is_a(db, "psycopg", "AsyncConnection"):
         return await _psycopg_async(db, statement)
-    if _is(db, "asyncpg", "Connection"):  # Also true of a pool's proxy.
+    if is_a(db, "asyncpg", "Connection"):  # Also true of a pool's proxy.
         _require(statement, db.is_in_transaction(), "db.transaction()")
         return tuple(await db.fetchrow(statement.with_markers("${}"), *statement.values) or ())
-    if _is(db, "sqlalchemy.ext.asyncio", "async_scoped_session"):
+    if is_a(db, "sqlalchemy.ext.asyncio", "async_scoped_session"):
         db = db()
-    if _is(db, "sqlalchemy.ext.asyncio", "AsyncConnection", "AsyncSession"):
+    if is_a(db, "sqlalchemy.ext.asyncio", "AsyncConnection", "AsyncSession"):
         return tuple(await db.run_sync(execute, statement))
     expected = (
         "an AsyncConnection of psycopg or SQLAlchemy, an AsyncSession or an asyncpg connection"
@@ -69,15 +67,20 @@ def refusal(error: BaseException | None) -> Refusal | None:
         found: Any = error
         if (diag := getattr(found, "diag", None)) and diag.sqlstate:
             return Refusal(diag.sqlstate, diag.message_primary or "", diag.message_detail)
-        if _is(found, "asyncpg", "PostgresError"):
+        if is_a(found, "asyncpg", "PostgresError"):
             return Refusal(found.sqlstate, found.message, found.detail)
         error = error.__cause__
     return None
 
 
-def _is(value: object, module: str, *classes: str) -> bool:
+def is_a(value: object, module: str, *classes: str) -> bool:
     loaded = sys.modules.get(module)
     return isinstance(value, tuple(getattr(loaded, name, ()) for name in classes))
+
+
+def is_django(db: object) -> bool:
+    is_proxy = is_a(db, "django.utils.connection", "ConnectionProxy")
+    return is_proxy or is_a(db, "django.db.backends.base.base", "BaseDatabaseWrapper")
 
 
 def _require(statement: Statement, in_transaction: bool, remedy: str) -> None:
@@ -85,7 +88,7 @@ def _require(statement: Statement, in_transaction: bool, remedy: str) -> None:
         raise InvalidArgument(f"a barrier protects only its own transaction; use {remedy}")
 
 
-def _require_postgres(name: str) -> None:
+def require_postgres(name: str) -> None:
     if name != "postgresql":
         raise InvalidArgument(f"barriers need PostgreSQL, not {name}")
 
@@ -96,12 +99,12 @@ def _fetch(cursor: Any, statement: Statement) -> Row:
     return tuple(cursor.fetchone()) if statement.values else ()
 
 
-def _has_begun(db: Any) -> bool:
+def has_begun(db: Any) -> bool:
     return bool(db.info.transaction_status != 0)  # libpq's PQTRANS_IDLE
 
 
 def _is_pipelined(db: Any) -> bool:
-    return _is(db, "psycopg", "BaseConnection") and bool(db.pgconn.pipeline_status)
+    return is_a(db, "psycopg", "BaseConnection") and bool(db.pgconn.pipeline_status)
 
 
 def _psycopg(db: Any, statement: Statement) -> Row:
@@ -109,7 +112,7 @@ def _psycopg(db: Any, statement: Statement) -> Row:
     if db.autocommit and _is_pipelined(db):
         with db.pipeline() as pipeline:
             pipeline.sync()  # Until then, the transaction's status is out of date.
-    _require(statement, not db.autocommit or _has_begun(db), "db.transaction()")
+    _require(statement, not db.autocommit or has_begun(db), "db.transaction()")
     with psycopg.Cursor(db, row_factory=psycopg.rows.tuple_row) as cursor:
         if statement.needs_transaction:
             return _fetch(cursor, statement)
@@ -122,11 +125,11 @@ async def _psycopg_async(db: Any, statement: Statement) -> Row:
     if db.autocommit and _is_pipelined(db):
         async with db.pipeline() as pipeline:
             await pipeline.sync()
-    _require(statement, not db.autocommit or _has_begun(db), "db.transaction()")
+    _require(statement, not db.autocommit or has_begun(db), "db.transaction()")
     async with psycopg.AsyncCursor(db, row_factory=psycopg.rows.tuple_row) as cursor:
         if statement.needs_transaction:
-            await cursor.execute(statement.with_markers("%s"), statement.values)
-            return tuple(await cursor.fetchone())
+            await cursor.execute(statement.with_markers("%s"), statement.values or None)
+            return tuple(await cursor.fetchone()) if statement.values else ()
         async with db.transaction():
             await cursor.execute(statement.text)
         return ()
@@ -136,14 +139,14 @@ def _psycopg2(db: Any, statement: Statement) -> Row:
     if db.async_:
         raise InvalidArgument("a barrier cannot wait for an asynchronous psycopg2 connection")
     with db.cursor(cursor_factory=sys.modules["psycopg2.extensions"].cursor) as cursor:
-        if db.autocommit and not _has_begun(db):
+        if db.autocommit and not has_begun(db):
             cursor.execute("SELECT 1")  # `with db:` begins only at its first statement.
-            _require(statement, _has_begun(db), "`with db:`")
+            _require(statement, has_begun(db), "`with db:`")
         return _fetch(cursor, statement)
 
 
 def _django(db: Any, statement: Statement) -> Row:
-    _require_postgres(db.vendor)
+    require_postgres(db.vendor)
     _require(statement, db.in_atomic_block or not db.get_autocommit(), "transaction.atomic()")
     with db.cursor() as cursor:
         try:
@@ -168,7 +171,7 @@ def _session(db: Any, statement: Statement) -> Row:
 
 
 def _sqlalchemy(db: Any, statement: Statement) -> Row:
-    _require_postgres(db.dialect.name)
+    require_postgres(db.dialect.name)
     autocommit = getattr(db.connection.dbapi_connection, "autocommit", False)
     _require(statement, not autocommit, "an isolation level other than AUTOCOMMIT")
     if _is_pipelined(db.connection.driver_connection):

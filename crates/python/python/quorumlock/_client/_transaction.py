@@ -1,0 +1,165 @@
+"""`Redlock.transaction`: a fenced lock, a transaction and an idempotency key in one block."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from dataclasses import dataclass
+from typing import Any
+from uuid import UUID
+
+from .. import barriers
+from .._errors import Error, InvalidArgument, LockLost
+from .._locks._block import Block
+from .._locks._held import Held
+from .._locks._lock import Lock
+from .._options._arguments import wrong_type
+from .._transactions import _kept, _libraries, _owners
+from ..barriers import _begin, _drivers
+
+# Without it, a holder that freezes inside the transaction would block its successors for ever.
+_IDLE_TIMEOUT = _drivers.Statement(
+    "/*NO LOAD BALANCE*/ SELECT set_config('idle_in_transaction_session_timeout', '30s', true)"
+    " WHERE current_setting('idle_in_transaction_session_timeout') = '0'"
+)
+
+
+@dataclass(slots=True)
+class Transaction:
+    """What the block of `Redlock.transaction` gets.
+
+    Attributes:
+        db: The connection or session to write through.
+        held: The lock.
+        first: Whether to do the work. It is `False` if the key `once` has been committed before.
+        result: The first block may set it to text, which its repeats then find here.
+    """
+
+    db: Any
+    held: Held[int]
+    first: bool = True
+    result: str | None = None
+
+    def __bool__(self) -> bool:
+        """So that `if tx:` does not repeat the work."""
+        return self.first
+
+
+class _FencedBlock(Block):
+    """Only logs a loss. The fence keeps later holders out until the transaction has ended."""
+
+    def cancel_on_loss(self, task: asyncio.Task[object]) -> None:
+        pass
+
+    def _report(self, error: Error, raised: BaseException | None) -> None:
+        with contextlib.suppress(LockLost):
+            super()._report(error, raised)
+
+
+class FencedLock(Lock[int]):
+    _block_type = _FencedBlock
+
+
+@dataclass(eq=False)
+class _Leave:
+    """Leaves the lock at the commit, before the callbacks that start tasks which want it."""
+
+    leave: Callable[[], None]
+
+    def release_if_unused(self, *, in_background: bool) -> Callable[[], None] | None:
+        return None if in_background else self.leave
+
+
+class TransactionRequest:
+    """A context manager, sync or async, for one use."""
+
+    def __init__(
+        self, lock: FencedLock, db: object, once: object, payload: object, namespace: str
+    ) -> None:
+        self._lock, self._db, self._namespace = lock, db, namespace
+        self._key, self._payload = _key_text(once), _payload_text(payload)
+        if once is None and payload is not None:
+            raise InvalidArgument("payload needs once, the ID of the request, which is None")
+        self._unused = [True]
+
+    def __enter__(self) -> Transaction:
+        self._begin_use()
+        self._block = self._run(_begin.begin(self._db))
+        return self._block.__enter__()
+
+    def __exit__(self, *exception: Any) -> bool | None:
+        return self._block.__exit__(*exception)
+
+    async def __aenter__(self) -> Transaction:
+        self._begin_use()
+        self._async_block = self._run_async(_begin.begin_async(self._db))
+        return await self._async_block.__aenter__()
+
+    async def __aexit__(self, *exception: Any) -> bool | None:
+        return await self._async_block.__aexit__(*exception)
+
+    def _begin_use(self) -> None:
+        try:
+            self._unused.pop()
+        except IndexError:
+            raise RuntimeError("call transaction() anew for each block") from None
+
+        # Whichever task or thread the caller is, it must not wait for this session's own lock.
+        db = getattr(self._db, "sync_session", self._db)
+        if _kept.locks and _drivers.is_a(db, "sqlalchemy.orm", "Session"):
+            _owners.adopt([db])
+
+    @contextlib.contextmanager
+    def _run(self, transaction: AbstractContextManager[Any]) -> Iterator[Transaction]:
+        with contextlib.ExitStack() as lock:
+            held = lock.enter_context(self._lock)
+            with transaction as db:
+                tx = Transaction(db, held)
+                _drivers.execute(db, _IDLE_TIMEOUT)
+                barriers.fence(db, held, namespace=self._namespace)
+                if self._key:
+                    tx.first, tx.result = barriers.once(db, self._key, self._payload)
+                is_first = tx.first
+
+                yield tx
+
+                if self._key and is_first and tx.result is not None:
+                    barriers.store(db, self._key, tx.result)
+                if recorder := held._watch.recorder:
+                    for each in _libraries.open_transactions(recorder):
+                        each.locks.add(_Leave(lock.close))
+
+    @contextlib.asynccontextmanager
+    async def _run_async(
+        self, transaction: AbstractAsyncContextManager[Any]
+    ) -> AsyncIterator[Transaction]:
+        async with self._lock as held, transaction as db:
+            tx = Transaction(db, held)
+            await _drivers.execute_async(db, _IDLE_TIMEOUT)
+            await barriers.fence_async(db, held, namespace=self._namespace)
+            if self._key:
+                tx.first, tx.result = await barriers.once_async(db, self._key, self._payload)
+            is_first = tx.first
+
+            yield tx
+
+            if self._key and is_first and tx.result is not None:
+                await barriers.store_async(db, self._key, tx.result)
+
+
+def _key_text(once: object) -> str | None:
+    if once is None:
+        return None
+    if isinstance(once, bool) or not isinstance(once, str | int | UUID):
+        raise wrong_type("once", "the request's ID, as str, int or UUID", once)
+    if once == "":
+        raise InvalidArgument("once is empty; give each request an ID of its own")
+    return str(once)
+
+
+def _payload_text(payload: object) -> str:
+    if isinstance(payload, bytes):
+        return barriers._text_of(payload)
+    if payload is not None and not isinstance(payload, str):
+        raise wrong_type("payload", "str or bytes", payload)
+    return payload or ""

@@ -1,0 +1,6 @@
+from django.apps import AppConfig
+
+
+class QuorumlockConfig(AppConfig):  # type: ignore[misc]
+    name = "quorumlock.django"
+    label = "quorumlock"
