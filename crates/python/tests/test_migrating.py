@@ -39,7 +39,7 @@ def test_export_runs_unless_an_old_client_has_the_lock(guide, capsys):
 def test_cooldown_lets_one_call_through(guide):
     with pytest.warns(ResourceWarning):
         assert [guide.may_mail(7) for _ in range(5)] == [True, False, False, False, False]
-    assert 0 < guide.client.ttl("mail:7") <= 45
+    assert 0 < guide.client.ttl("mail:7") <= 15
 
 
 def test_another_client_releases_by_token(guide):

@@ -34,8 +34,8 @@ from test_recipes import post, snippet
 PAGE = (Path(__file__).parents[3] / "docs/python.md").read_text()
 MONTHLY = {"once_per": "month"}
 
-# `test_django.py` and `test_applications.py` have these rows, which need a database.
-tested_rows = {"the lock inside `transaction.atomic`", "a session's query before the lock"}
+# `test_applications.py` has this row, which needs an application.
+tested_rows = {"a session's query before the lock"}
 
 
 def row(mistake):
@@ -400,6 +400,14 @@ def test_background_task_needs_its_own_lock(memory, state):
 
     assert asyncio.run(post(app, "/")) == 200
     assert seen == ["free", "held"]
+
+
+@row("the lock inside a transaction of psycopg or asyncpg")
+def test_drivers_transaction_does_not_keep_the_lock(memory, state, database):
+    with psycopg.connect(database) as db, db.transaction(force_rollback=True):
+        with memory.lock("k"):
+            db.execute("CREATE TABLE uncommitted ()")
+        assert state() == "free"
 
 
 @row("a decorated route that returns a stream")

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import pickle
 import time
-import types
 from concurrent.futures import ThreadPoolExecutor
 
 import flask
@@ -86,10 +85,10 @@ def test_a_thousand_tasks_fail_early(redlock):
 def test_shop_with_eight_threads_serves_its_other_pages(redlock):
     """Two payments a second would occupy every thread after 4 s, if each took its whole wait."""
     app = flask.Flask(__name__)
-    db = types.SimpleNamespace(session=types.SimpleNamespace(commit=lambda: None))
-    names = dict(app=app, db=db, redlock=redlock, quorumlock=quorumlock)
-    exec(snippet("db.session.begin()"), names | {"login_required": lambda view: view})
-    exec(snippet("@app.errorhandler"), names)
+    exec(snippet("@app.errorhandler"), dict(app=app, quorumlock=quorumlock))
+    app.post("/accounts/<account>")(
+        redlock.locked("account:{account}", wait=10)(lambda account: "")
+    )
     app.get("/")(lambda: "the catalogue")
 
     with ThreadPoolExecutor(8) as threads:

@@ -9,14 +9,10 @@ import threading
 import time
 from pathlib import Path
 from typing import Annotated
-from unittest import mock
 
 import psycopg
 import pytest
-import sqlalchemy
-from asgiref.sync import sync_to_async
 from fastapi import Depends, FastAPI
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import quorumlock
 import servers
@@ -43,9 +39,12 @@ def snippet(text):
     return code
 
 
+FASTAPI = snippet("FastAPI()") + snippet("run_in_thread(charge")
+
+
 def recipe(redlock, charge):
     names = {"quorumlock": quorumlock, "redlock": redlock, "charge": charge}
-    exec(snippet("FastAPI()"), names)
+    exec(FASTAPI, names)
     return names["app"]
 
 
@@ -153,50 +152,6 @@ def test_recipe_reports_a_loss_and_an_outage_in_the_response(memory):
             assert asyncio.run(post(recipe(redlock, pytest.fail), "/accounts/7")) == 503
 
 
-def test_session_commits_under_the_lock(redlock, database, charges):
-    engine = sqlalchemy.create_engine(
-        "postgresql+psycopg://", creator=lambda: psycopg.connect(database)
-    )
-
-    def charge_unless_charged(session, account):
-        session.execute(sqlalchemy.text(CHARGE_ONCE.format(account)))
-
-    async def main(app):
-        return await asyncio.gather(*(post(app, f"/accounts/{n % 40}") for n in range(120)))
-
-    names = dict(quorumlock=quorumlock, engine=engine, charge_unless_charged=charge_unless_charged)
-    exec(snippet("import Session"), names)
-    assert set(asyncio.run(main(recipe(redlock, names["charge"])))) == {200}
-    engine.dispose()
-    assert charges() == 40
-
-
-def test_cancelled_request_commits_its_async_session_under_the_lock(memory, database, charges):
-    engine = create_async_engine(database.replace("postgres:", "postgresql+asyncpg:"))
-    began, may_end = asyncio.Event(), asyncio.Event()
-
-    async def charge_unless_charged(session, account):
-        await session.execute(sqlalchemy.text(CHARGE_ONCE.format(account)))
-        began.set()
-        await may_end.wait()
-
-    async def main(app):
-        request = asyncio.create_task(post(app, "/accounts/7"))
-        await began.wait()
-        request.cancel()
-        await asyncio.wait([request])
-
-        may_end.set()
-        async with memory.lock("account:7", wait=20):
-            assert charges() == 1
-        await engine.dispose()
-
-    names = dict(app=FastAPI(), asyncio=asyncio, AsyncSession=AsyncSession, engine=engine)
-    names |= dict(redlock=memory, charge_unless_charged=charge_unless_charged)
-    exec(snippet("AsyncSession(engine)"), names)
-    asyncio.run(main(names["app"]))
-
-
 def test_cancelled_request_holds_until_its_thread_ends(memory):
     began, may_end = threading.Event(), threading.Event()
 
@@ -220,7 +175,7 @@ def test_lock_outlasts_uvicorns_graceful_timeout(program, older, redlock, tmp_pa
         f"""
         import socket, uvicorn
         charge = lambda account: input("charging\\n")
-        exec({snippet("FastAPI()")!r})
+        exec({FASTAPI!r})
         listener = socket.create_server({str(tmp_path / "s")!r}, family=socket.AF_UNIX)
         print("listening")
         uvicorn.run(app, fd=listener.detach(), timeout_graceful_shutdown=0.1, log_level="critical")
@@ -305,28 +260,6 @@ def test_work_that_fails_in_its_thread_releases_and_stays_due(memory, call, erro
     assert memory.status("k").last_period
 
 
-def test_django_commits_under_the_lock_or_refuses(program, database, charges):
-    program(f"""
-        import concurrent.futures, django.conf, psycopg, pytest
-        from django.db import connection, transaction
-        options = psycopg.conninfo.conninfo_to_dict({database!r})
-        default = dict(ENGINE="django.db.backends.postgresql", NAME="postgres", OPTIONS=options)
-        django.conf.settings.configure(DATABASES=dict(default=default))
-        django.setup()
-
-        def charge_unless_charged(payment):
-            connection.cursor().execute({CHARGE_ONCE!r}.format(payment))
-
-        def view(payment):
-            exec({snippet("commits, then releases")!r})
-
-        list(concurrent.futures.ThreadPoolExecutor(4).map(view, [key] * 4))
-        with pytest.raises(RuntimeError, match="durable"):
-            transaction.atomic(view)("as with ATOMIC_REQUESTS")
-    """).finish()
-    assert charges() == 1
-
-
 def test_async_django_view_returns_its_pooled_connection(program, database, charges):
     program(f"""
         import django.conf, django.core.asgi, django.urls, psycopg
@@ -346,11 +279,14 @@ def test_async_django_view_returns_its_pooled_connection(program, database, char
             began.set()
             may_end.wait()
 
-        exec({snippet("sync_to_async(redlock")!r})
+        def charge(payment):
+            with redlock.lock(payment, wait=10), transaction.atomic():
+                charge_unless_charged(payment)
 
         async def view(request, payment):
             views.append(asyncio.current_task())
-            return await pay(request, payment)
+            await sync_to_async(charge)(payment)
+            return HttpResponse()
 
         urlpatterns = [django.urls.path("<payment>", view)]
 
@@ -387,17 +323,6 @@ def test_async_django_view_returns_its_pooled_connection(program, database, char
     assert charges() == 13
 
 
-def test_async_django_view_gives_up_behind_a_holder(memory):
-    def lock(name, wait=None):
-        assert wait
-        return memory.lock(name, wait=wait / 100)
-
-    names = dict(transaction=mock.Mock(), sync_to_async=sync_to_async, redlock=mock.Mock(lock=lock))
-    exec(snippet("sync_to_async(redlock"), names)
-    with memory.lock("payment"), pytest.raises(quorumlock.LockHeld):
-        asyncio.run(names["pay"](None, "payment"))
-
-
 def test_django_consumer_blocks_no_other_and_returns_its_connection(program, database, charges):
     program(f"""
         import django.conf, fastapi, psycopg
@@ -429,28 +354,6 @@ def test_django_consumer_blocks_no_other_and_returns_its_connection(program, dat
         connection.close_pool()
     """).finish()
     assert charges() == 13
-
-
-def test_celery_task_commits_under_the_lock(program, database, charges):
-    program(f"""
-        import celery, functools, psycopg
-        from quorumlock import barriers
-        app, TTL, slow_step = celery.Celery(), 30, str
-        connect = functools.partial(psycopg.connect, {database!r})
-        with connect() as db:
-            barriers.install(db)
-
-        def follow():
-            with connect() as db, redlock.lock(key):
-                print(db.execute("SELECT FROM charges").rowcount)
-
-        def charge(db, payment):
-            threading.Thread(target=follow).start()
-            db.execute("INSERT INTO charges VALUES (%s)", [payment])
-
-        exec({snippet("def fenced")!r})
-        fenced(key)
-    """).finish("1\n")
 
 
 def app_with(dependency):

@@ -98,8 +98,8 @@ def worker(folder):
 
 
 def test_recipe_waits_for_longer_than_its_ttl():
-    ttl, wait = re.search(r"ttl=(\d+), wait=(\d+)", RECIPE).groups()
-    assert int(wait) > int(ttl)
+    """It sets none, so that a lower maximum TTL only shortens the default of 30 s."""
+    assert "ttl" not in RECIPE and int(re.search(r"wait=(\d+)", RECIPE)[1]) > 30
 
 
 def test_recipes_outlast_a_quarantine():

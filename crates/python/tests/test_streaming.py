@@ -53,8 +53,8 @@ async def answer_async(chat):
 """
 
 FASTAPI = f"""
-import fastapi
-app, answer = fastapi.FastAPI(), answer_async
+{snippet("FastAPI()")}
+answer = answer_async
 {snippet("class LockedStream")}
 """
 FASTAPI_MIDDLEWARE = """
@@ -68,10 +68,13 @@ app, db = flask.Flask("web"), unittest.mock.Mock()  # test_applications.py has a
 answer = lambda chat: flask.stream_with_context(answer_sync(chat))
 {snippet("def locked_stream(")}
 {snippet("flask.Response")}
+{snippet("@app.errorhandler")}
 """
-DJANGO = """
+DJANGO = f"""
 import django.conf, django.core.asgi, django.core.wsgi, django.urls
-from django.http import HttpResponse, StreamingHttpResponse
+from django.http import StreamingHttpResponse
+{snippet("class LockErrors")}
+MIDDLEWARE.append("web.LockErrors")
 django.conf.settings.configure(ROOT_URLCONF="web", ALLOWED_HOSTS=["*"], MIDDLEWARE=MIDDLEWARE)
 urlpatterns = [django.urls.path("chats/<int:chat>", turn)]
 synchronous = lambda get_response: lambda request: get_response(request)
@@ -145,7 +148,7 @@ def test_recipe_holds_the_lock_for_as_long_as_the_stream(fleet, older, key, tmp_
     with serving(tmp_path, server, before + HEAD.format(urls=fleet.urls) + app) as turn:
         # A second request is refused, and another chat is not.
         first, other = streaming(abandoned), streaming(stolen)
-        assert turn(abandoned).status == 409
+        assert turn(abandoned).status == 503
 
         # A hang-up ends the answer, and then releases the lock.
         first.close()

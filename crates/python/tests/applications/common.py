@@ -2,12 +2,14 @@
 
 Each has its framework's usual login, which reads the database, and its default pool. `POST
 /accounts/N` adds one to a balance, and `GET /me` takes no lock. The variable VARIANT selects one of
-the manual's recipes, or a mistake. In Python, WAIT replaces the recipe's `wait`.
+the manual's ways to serve many waiters, or a mistake. In Python, WAIT replaces the recipe's `wait`.
 """
 
 import os
 import re
 from pathlib import Path
+
+from sqlalchemy import make_url
 
 import quorumlock
 
@@ -27,6 +29,19 @@ def recipe(text, **names):
     code = re.sub(r"wait=\d+", f"wait={WAIT}", code)
     exec(code.replace('"chat:', '"account:'), names)
     return names
+
+
+def django_database():
+    url = make_url(DATABASE_URL)
+    return dict(
+        ENGINE=f"django.db.backends.{url.drivername}",
+        NAME=url.database,
+        USER=url.query.get("user", url.username),
+        HOST=url.query.get("host", url.host),
+        PORT=url.port or "",
+        # PyMySQL would load all authorities for each connection.
+        OPTIONS=dict(ssl_disabled=True) if url.drivername == "mysql" else {},
+    )
 
 
 def record_arrival():

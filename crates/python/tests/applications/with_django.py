@@ -15,28 +15,16 @@ from django.core.wsgi import get_wsgi_application
 from django.db import connections, models, transaction
 from django.http import HttpResponse, StreamingHttpResponse
 from django.urls import path
-from sqlalchemy import make_url
 
-from common import DATABASE_URL, VARIANT, recipe, record_arrival
+from common import VARIANT, WAIT, django_database, recipe, record_arrival, redlock
 
 RECIPE, _, POOL = VARIANT.partition("+")
 
 
 def database():
-    url = make_url(DATABASE_URL)
-    options = dict(pool=True) if POOL else {}
-    if url.drivername == "mysql":
-        options["ssl_disabled"] = True  # PyMySQL would load all authorities for each connection.
-
-    return dict(
-        ENGINE=f"django.db.backends.{url.drivername}",
-        NAME=url.database,
-        USER=url.query.get("user", url.username),
-        HOST=url.query.get("host", url.host),
-        PORT=url.port or "",
-        OPTIONS=options,
-        ATOMIC_REQUESTS=RECIPE in ("atomic_requests", "stream"),
-    )
+    settings = django_database() | dict(ATOMIC_REQUESTS=RECIPE in ("atomic_requests", "stream"))
+    settings["OPTIONS"] |= dict(pool=True) if POOL else {}
+    return settings
 
 
 pymysql.install_as_MySQLdb()
@@ -104,23 +92,22 @@ run = functools.partial(
     StreamingHttpResponse=StreamingHttpResponse,
     sync_to_async=sync_to_async,
     transaction=transaction,
-    add_to_balance=add_to_balance,
-    charge_unless_charged=add_to_balance,
 )
 
 
 def plain_view(request, account):
-    run("commits, then releases", payment=f"account:{account}")
+    with redlock.lock(f"account:{account}", wait=WAIT), transaction.atomic():
+        add_to_balance(account)
     return HttpResponse()
 
 
 async def async_view(request, account):
-    return await run("sync_to_async(redlock")["pay"](request, f"account:{account}")
+    return await sync_to_async(plain_view)(request, account)
 
 
 def choose_view():
     if RECIPE == "atomic_requests":
-        return run("def deposit")["deposit"]
+        return transaction.non_atomic_requests(plain_view)
     if RECIPE == "stream":
         names = dict(answer=answer, locked_stream=run("def locked_stream(")["locked_stream"])
         return run("StreamingHttpResponse(locked_stream(", **names)["turn"]

@@ -1,6 +1,7 @@
 """FastAPI with synchronous or asynchronous SQLAlchemy."""
 
 import asyncio
+import functools
 from typing import Annotated
 
 from fastapi import Depends, FastAPI
@@ -9,7 +10,7 @@ from sqlalchemy import create_engine
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
-from common import VARIANT, recipe
+from common import VARIANT, WAIT, recipe, redlock
 from models import add_to_balance, find_user, url_with
 
 oauth2 = OAuth2PasswordBearer("token")
@@ -42,6 +43,11 @@ async def login_on_get_async_db(
     return await session.run_sync(find_user, token)
 
 
+def own_login(token: Token):
+    with Session(engine, expire_on_commit=False) as session, session.begin():
+        return find_user(session, token)
+
+
 async def async_login(token: Token):
     async with AsyncSession(async_engine) as session:
         return await session.run_sync(find_user, token)
@@ -54,10 +60,7 @@ def choose_login():
         return login_on_get_async_db
     if VARIANT == "async":
         return async_login
-
-    imports = dict(Annotated=Annotated, Depends=Depends, Session=Session)
-    login = recipe("def current_user", engine=engine, oauth2=oauth2, find_user=find_user, **imports)
-    return login["current_user"]
+    return own_login
 
 
 # ---- Routes that lock
@@ -73,26 +76,24 @@ async def answer(account):
     yield "done"
 
 
+async def pay_async(account: int):
+    async with redlock.lock(f"account:{account}", wait=WAIT):
+        async with AsyncSession(async_engine) as session, session.begin():
+            await session.run_sync(add_to_balance, account)
+
+
 def choose_routes():
     """Returns an application that has no login yet."""
+    app = recipe("FastAPI()")["app"]
     if VARIANT in ("async", "async_get_db"):
-        return recipe(
-            "AsyncSession(engine)",
-            app=FastAPI(),
-            asyncio=asyncio,
-            AsyncSession=AsyncSession,
-            engine=async_engine,
-            charge_unless_charged=lambda session, account: session.run_sync(
-                add_to_balance, account
-            ),
-        )["app"]
-    if VARIANT == "bounded":
-        return recipe("pool = ThreadPoolExecutor", app=FastAPI(), charge=charge_on_pool)["app"]
-    if VARIANT == "stream":
-        return recipe("class LockedStream", app=FastAPI(), answer=answer)["app"]
-
-    work = recipe("import Session", engine=engine, charge_unless_charged=add_to_balance)
-    return recipe("FastAPI()", charge=work["charge"])["app"]
+        app.post("/accounts/{account}")(pay_async)
+    elif VARIANT == "bounded":
+        recipe("pool = ThreadPoolExecutor", app=app, charge=charge_on_pool)
+    elif VARIANT == "stream":
+        recipe("class LockedStream", app=app, answer=answer)
+    else:
+        recipe("run_in_thread(charge", app=app, charge=functools.partial(charge_on_pool, None))
+    return app
 
 
 login, routes = choose_login(), choose_routes()

@@ -24,6 +24,14 @@ def me():
 
 
 @login_required
+def pay(account):
+    db.session.commit()
+    with redlock.lock(f"account:{account}", wait=WAIT), db.session.begin():
+        add_to_balance(db.session, account)
+    return ""
+
+
+@login_required
 def pay_after_refresh(account):
     """The mistake: the login's transaction is still open."""
     row = db.session.get_one(Account, account)
@@ -50,10 +58,4 @@ elif VARIANT == "stream":
     )
     app.view_functions["turn"] = login_required(app.view_functions["turn"])
 else:
-    recipe(
-        "db.session.begin()",
-        app=app,
-        db=db,
-        login_required=login_required,
-        charge_unless_charged=add_to_balance,
-    )
+    app.post("/accounts/<int:account>")(pay)
