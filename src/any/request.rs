@@ -173,6 +173,12 @@ impl Lock {
         }
     }
 
+    /// Turns this into a request for a fenced PostgreSQL transaction under the lock.
+    #[cfg(feature = "postgres")]
+    pub fn transaction(self) -> crate::postgres::barriers::TransactionRequest {
+        either!(self, lock => lock.transaction())
+    }
+
     /// As [`while_held`](Self::while_held), but skips work that was completed in this `period`.
     ///
     /// Any `Ok` records the period, even `Ok(Err(_))`, so flatten a nested result inside the work.

@@ -5,6 +5,9 @@
 //! detects a repeat. Each is one statement. [`store`] saves the result that repeats receive;
 //! [`commit_once`] claims the key, stores the result and commits.
 //!
+//! [`Lock::transaction`](crate::Lock::transaction) locks, begins, passes both barriers, commits and
+//! releases in one call. In a transaction of your own, call them like this:
+//!
 //! ```no_run
 //! use quorumlock::guarded::Proof;
 //! use quorumlock::postgres::barriers::{self, Once};
@@ -31,6 +34,10 @@
 //! 2. Of all transactions that claim one key, at most one commits as the first.
 //!
 //! Effects outside the database, such as sending an email, are not covered.
+
+mod transaction;
+
+pub use transaction::{TransactionGuard, TransactionRequest};
 
 use super::fault::describe;
 use super::session::primary::on_primary;
@@ -59,6 +66,13 @@ pub enum Once {
     First,
     /// The operation was already performed; contains its stored result, if any.
     Again(Option<String>),
+}
+
+impl Once {
+    /// Whether this transaction should perform the operation.
+    pub fn is_first(&self) -> bool {
+        *self == Self::First
+    }
 }
 
 /// Why a barrier rejected a transaction, or failed. Roll the transaction back.

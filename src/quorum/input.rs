@@ -124,6 +124,8 @@ pub enum BadInput {
     },
     /// A time lies outside the calendar, which ends with the year 9999.
     TimeOutOfRange,
+    /// An idempotency key is empty.
+    EmptyIdempotencyKey,
 }
 
 impl fmt::Display for BadInput {
@@ -131,6 +133,10 @@ impl fmt::Display for BadInput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::EmptyResource => write!(f, "the resource's name is empty"),
+            Self::EmptyIdempotencyKey => write!(
+                f,
+                "the idempotency key is empty; give each operation its own key"
+            ),
             Self::EmptySet => write!(f, "the set of resources is empty"),
             Self::SameResourceTwice { key } => {
                 let shown = &key[..key.len().min(SHOWN_KEY)];

@@ -5,3 +5,4 @@ mod documents;
 mod fences;
 mod keys;
 mod namespaces;
+mod one_call;
