@@ -1,4 +1,4 @@
-//! An axum service that charges an order under its lock, and tells "busy" (409) from "down" (503).
+//! An axum service that charges an order under its lock, and answers 503 if it cannot get the lock.
 //!
 //! `eval "$(quorumlock masters start)"`, then `cargo run --example web`, and in several shells at once
 //! `curl -i -X POST 127.0.0.1:3000/orders/7/pay`. An argument replaces the address.
@@ -35,9 +35,8 @@ async fn pay(State(app): State<App>, Path(order): Path<u64>) -> Response {
     });
     match charge.await {
         Ok(Ok(status)) => status.into_response(),
-        Ok(Err(error)) if error.is_held() => StatusCode::CONFLICT.into_response(),
         Ok(Err(error)) if !error.is_lost() => {
-            // After a restart, the error knows when locks are granted again.
+            // The lock is busy or the servers are down. After a restart, the error knows how long.
             let seconds = error.retry_after().unwrap_or_default().as_secs() + 1;
             (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, seconds)]).into_response()
         }

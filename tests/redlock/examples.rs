@@ -307,7 +307,7 @@ mod web {
     }
 
     #[test]
-    fn tells_free_held_and_outage_apart() {
+    fn a_busy_lock_and_an_outage_both_get_503_with_retry_after() {
         let fleet = Fleet::start(3);
         let mut command = Command::new(super::example("web"));
         command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
@@ -325,13 +325,15 @@ mod web {
         assert_eq!(pay(address, 0..20), [200; 20]);
         let mut one_order = pay(address, [7; 10]);
         one_order.dedup();
-        assert_eq!(one_order, [200, 409]);
+        assert_eq!(one_order, [200, 503]);
         for server in fleet.iter() {
             server
                 .command(&["SET", "order:8", "other", "PX", "60000"])
                 .unwrap();
         }
-        assert_eq!(pay(address, [8; 50]), [409; 50]);
+        assert_eq!(pay(address, [8; 50]), [503; 50]);
+        let busy = responses(address, [8]).remove(0);
+        assert!(busy.contains("\r\nretry-after: 1\r\n"), "{busy}");
         fleet.iter().for_each(Server::kill);
         assert_eq!(pay(address, [9; 50]), [503; 50]);
 
