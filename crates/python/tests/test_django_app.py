@@ -78,6 +78,20 @@ def test_only_a_flush_empties_the_tables(project):
     """).finish("True\nFalse\nTrue\n")
 
 
+def test_caught_error_is_no_commit_but_a_deliberate_rollback_is_silent(project):
+    project("""
+        import contextlib, pytest
+        call_command("migrate", verbosity=0)
+
+        with pytest.raises(psycopg.errors.InFailedSqlTransaction):
+            with redlock.transaction(connection, key, once="p"), contextlib.suppress(Exception):
+                connection.cursor().execute("SELECT 1 / 0")
+        with redlock.transaction(connection, key, once="p"):
+            transaction.set_rollback(True)
+        print(pay())
+    """).finish("True\n")
+
+
 def test_call_joins_a_transaction_and_releases_before_the_callbacks(project):
     project("""
         call_command("migrate", verbosity=0)

@@ -89,7 +89,7 @@ def test_shop_with_eight_threads_serves_its_other_pages(redlock):
     app.post("/accounts/<account>")(
         redlock.locked("account:{account}", wait=10)(lambda account: "")
     )
-    app.get("/")(lambda: "the catalogue")
+    app.get("/", endpoint="catalogue")(lambda: "the catalogue")
 
     with ThreadPoolExecutor(8) as threads:
         payments = []

@@ -137,8 +137,11 @@ def test_failure_rolls_back_and_a_repeat_gets_the_result(memory, bank, driver):
             )
             if tx.first:
                 await execute(tx.db, CHARGE)
-                tx.result = "receipt"
-            if error:
+                tx.result = None if error else "receipt"
+            if error == "caught":
+                with contextlib.suppress(Exception):
+                    await execute(tx.db, "SELECT 1 / 0")
+            elif error:
                 raise error
         return tx.first, tx.result
 
@@ -147,6 +150,8 @@ def test_failure_rolls_back_and_a_repeat_gets_the_result(memory, bank, driver):
             opened = await open_driver(stack, driver, bank)
             with pytest.raises(ValueError):
                 await attempt(*opened, error=ValueError)
+            with pytest.raises(Exception, match="transaction is aborted"):
+                await attempt(*opened, error="caught")
             assert await attempt(*opened) == (True, "receipt")
             assert bank.total() == 1
 

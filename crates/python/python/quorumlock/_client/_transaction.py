@@ -123,6 +123,7 @@ class TransactionRequest:
 
                 yield tx
 
+                _begin.raise_if_aborted(db)
                 if self._key and is_first and tx.result is not None:
                     barriers.store(db, self._key, tx.result)
                 if recorder := held._watch.recorder:
@@ -143,6 +144,7 @@ class TransactionRequest:
 
             yield tx
 
+            await _begin.raise_if_aborted_async(db)
             if self._key and is_first and tx.result is not None:
                 await barriers.store_async(db, self._key, tx.result)
 

@@ -11,7 +11,17 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Any
 
 from .._options._arguments import wrong_type
-from ._drivers import has_begun, is_a, is_django, require_postgres
+from ._drivers import (
+    Statement,
+    execute,
+    execute_async,
+    has_begun,
+    is_a,
+    is_django,
+    require_postgres,
+)
+
+_PROBE = Statement("/*NO LOAD BALANCE*/ SELECT 1")
 
 
 def begin(db: Any) -> AbstractContextManager[Any]:
@@ -61,6 +71,19 @@ def begin_async(db: Any) -> AbstractAsyncContextManager[Any]:
 
     expected = "an async connection, session, engine or pool of psycopg, SQLAlchemy or asyncpg"
     raise wrong_type("db", f"{expected} (a synchronous one needs `with`)", db)
+
+
+def raise_if_aborted(db: Any) -> None:
+    """After an error that the block has caught, the drivers would report a rollback as a commit."""
+    if is_django(db):
+        db = db.connection  # A deliberate `set_rollback` is no error.
+    if not is_a(db, "sqlalchemy.engine", "Connection") or db.in_transaction():
+        execute(db, _PROBE)
+
+
+async def raise_if_aborted_async(db: Any) -> None:
+    if not is_a(db, "sqlalchemy.ext.asyncio", "AsyncConnection") or db.in_transaction():
+        await execute_async(db, _PROBE)
 
 
 @contextlib.contextmanager
@@ -125,11 +148,11 @@ def _psycopg2(db: Any) -> Iterator[Any]:
     """It has no savepoints of its own, and `with db` cannot be nested."""
 
     def sql(statement: str) -> Callable[[], None]:
-        def execute() -> None:
+        def run() -> None:
             with db.cursor() as cursor:
                 cursor.execute(statement)
 
-        return execute
+        return run
 
     if has_begun(db):
         sql("SAVEPOINT quorumlock")()
