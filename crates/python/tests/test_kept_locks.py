@@ -336,6 +336,25 @@ def test_fork_and_exit_are_silent(program, redlock, bank, key):
     child.finish("held\n")
 
 
+def test_session_that_began_before_the_first_lock(program):
+    program("""
+        from sqlalchemy import create_engine, orm
+
+        class Base(orm.DeclarativeBase):
+            pass
+
+        class Row(Base):
+            __tablename__ = "t"
+            id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+
+        session = orm.Session(create_engine("sqlite://"))
+        session.connection().exec_driver_sql("CREATE TABLE t AS SELECT 1 AS id")
+        with redlock.lock(key):
+            session.get_one(Row, 1).id = 2
+        print(redlock.status(key).state)
+    """).finish("held\n")
+
+
 def test_neither_library_is_imported(program):
     program("""
         with redlock.lock(key):

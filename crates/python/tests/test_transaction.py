@@ -24,7 +24,7 @@ import quorumlock
 import servers
 from databases import Bank, engine_for
 from quorumlock import InvalidArgument, barriers
-from test_kept_locks import async_engine_for, is_free
+from test_kept_locks import Account, async_engine_for, is_free
 
 ROOT = Path(__file__).parents[3]
 CHARGE = "UPDATE accounts SET balance = balance + 1 WHERE id = 0"
@@ -175,6 +175,43 @@ def test_manuals_example_charges_once(either, db, bank, page):
 
 def test_without_a_key_every_block_is_the_first(memory, db):
     assert pay(memory, db, None) and pay(memory, db, None)
+
+
+def test_key_belongs_to_its_names_in_any_order(memory, db):
+    with memory.transaction(db, ["b", "a"], once="p", payload="100"):
+        pass
+    with pytest.raises(barriers.KeyConflict), memory.transaction(db, "a", once="p", payload="100"):
+        pass
+    with db.transaction():
+        assert not barriers.once(db, "p", "a\nb\n100").first
+
+
+@pytest.mark.parametrize("kind", ["session", "no expiry", "async"])
+def test_rows_from_before_the_lock_are_not_stale(memory, db, engine, bank, kind):
+    def load_and_wait(session):
+        rows = session.get_one(Account, 0), session.get_one(Account, 1)
+        pay(memory, db, "previous holder's")
+        db.execute("DELETE FROM accounts WHERE id = 1")
+        return rows
+
+    async def main():
+        async with (
+            async_engine_for(bank) as engine,
+            sqlalchemy_async.AsyncSession(engine) as session,
+        ):
+            rows = await session.run_sync(load_and_wait)
+            async with memory.transaction(session, "account:0"):
+                rows[0].balance += 1
+
+    if kind == "async":
+        asyncio.run(main())
+    else:
+        with orm.Session(engine, expire_on_commit=kind == "session") as session:
+            rows = load_and_wait(session)
+            with memory.transaction(session, "account:0"):
+                session.get_one(Account, 0).balance += 1
+        assert kind == "session" or rows[0].balance == 2
+    assert bank.total() == 2
 
 
 def test_pool_gives_its_connection_only_once_the_lock_is_held(redlock, fleet, engine, key):

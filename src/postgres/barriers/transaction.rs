@@ -7,7 +7,7 @@
 //!    later fenced holders out until the transaction ends, so a loss of the lock is ignored.
 //! 3. The call returns `Ok` only if the transaction has committed, and nothing fails after that.
 
-use super::{Once, Refused, fence_in, once};
+use super::{Once, Refused, fence_in, once, text_of};
 use crate::error::Error;
 use crate::guarded::Proof;
 use crate::postgres::lock::guard::Guard;
@@ -62,6 +62,8 @@ impl TransactionRequest {
     }
 
     /// Claims an idempotency key, with an empty payload. The work learns whether it is the first.
+    ///
+    /// Keys are unique in the database, so a repeat under a lock with other names is refused.
     pub fn once(self, key: impl Into<String>) -> Self {
         self.once_with(key, "")
     }
@@ -201,7 +203,7 @@ impl TransactionGuard {
     /// # Errors
     /// The work's error, or one of these, converted with `From`:
     /// - [`Refused::Stale`]: a newer holder has passed the fence; the work did not start.
-    /// - [`Refused::OtherPayload`]: the key was used with a different payload; the work did not start.
+    /// - [`Refused::OtherPayload`]: the key was used with another payload or name; the work did not start.
     /// - [`Refused::NotInstalled`]: the SQL functions are missing; the work did not start.
     /// - [`Refused::TryAgain`]: a conflict with another transaction; nothing was committed.
     /// - [`Refused::Server`]: any other failure, also if the work returned `Ok` after one of its
@@ -254,10 +256,14 @@ impl TransactionGuard {
             fence_in(transaction, &self.namespace, proof.resource(), proof).await?;
         }
 
-        match &self.claim {
-            Some(claim) => once(transaction, &claim.key, &claim.payload).await,
-            None => Ok(Once::First),
-        }
+        let Some(claim) = &self.claim else {
+            return Ok(Once::First);
+        };
+
+        // Without the names, a key's use for another account would pass for a repeat.
+        let mut lines = Vec::from_iter(proofs.iter().map(|proof| text_of(proof.resource())));
+        lines.push(claim.payload.as_str().into());
+        once(transaction, &claim.key, &lines.join("\n")).await
     }
 }
 

@@ -403,7 +403,9 @@ async fn another_payload_is_refused() {
     assert!(!format!("{:?}", payment("7 pays 100")).contains("pays"));
 
     pay(payment("7 pays 100"), &mut client).await.unwrap();
-    for other in [payment("7 pays 200"), shop.payment()] {
+    let elsewhere = shop.locks.lock("account:9").transaction();
+    let elsewhere = elsewhere.once_with(KEY, "7 pays 100");
+    for other in [payment("7 pays 200"), shop.payment(), elsewhere] {
         let refused = completes(pay(other, &mut client)).await;
         assert_matches!(refused, Err(Failure::Database(Refused::OtherPayload)));
     }

@@ -210,8 +210,8 @@ class Redlock:
                 if tx.first:
                     charge(tx.db)
 
-        An open transaction is joined with a savepoint, and its owner commits. The exception is one
-        that a session's earlier query has begun implicitly: this call commits that.
+        An open transaction is joined with a savepoint, and its owner commits. But a SQLAlchemy
+        session is committed unless `begin()` was called on it. The rows that it has loaded expire.
 
         Before the block, it raises `Unavailable`, `barriers.StaleFence` or `barriers.KeyConflict`.
         From then on the database keeps other holders out, so a loss of the lock is only logged.
@@ -224,7 +224,8 @@ class Redlock:
                 takes a connection only once it has the lock.
             resource: As for `lock`: what the work changes, or a list.
             once: The request's ID, unique in the database. A repeat gets `tx.first == False`.
-            payload: What the request asks for. A repeat with another one raises `KeyConflict`.
+            payload: What the request asks for. A repeat with another payload or resource raises
+                `KeyConflict`.
             wait: As for `lock`.
             ttl: As for `lock`.
             namespace: As for `barriers.fence`.

@@ -15,7 +15,7 @@ from .._locks._held import Held
 from .._locks._lock import Lock
 from .._options._arguments import wrong_type
 from .._transactions import _kept, _libraries, _owners
-from ..barriers import _begin, _drivers
+from ..barriers import _begin, _drivers, _rows
 
 # Without it, a holder that freezes inside the transaction would block its successors for ever.
 _IDLE_TIMEOUT = _drivers.Statement(
@@ -109,6 +109,11 @@ class TransactionRequest:
         if _kept.locks and _drivers.is_a(db, "sqlalchemy.orm", "Session"):
             _owners.adopt([db])
 
+    def _describe(self, held: Held[int]) -> str:
+        """As in Rust. Without the names, its use for another account would pass for a repeat."""
+        names = sorted(name for name, *_ in held._guard.fences())
+        return "\n".join([*map(barriers._text_of, names), self._payload])
+
     @contextlib.contextmanager
     def _run(self, transaction: AbstractContextManager[Any]) -> Iterator[Transaction]:
         with contextlib.ExitStack() as lock:
@@ -118,7 +123,8 @@ class TransactionRequest:
                 _drivers.execute(db, _IDLE_TIMEOUT)
                 barriers.fence(db, held, namespace=self._namespace)
                 if self._key:
-                    tx.first, tx.result = barriers.once(db, self._key, self._payload)
+                    tx.first, tx.result = barriers.once(db, self._key, self._describe(held))
+                _rows.expire(db)
                 is_first = tx.first
 
                 yield tx
@@ -139,7 +145,8 @@ class TransactionRequest:
             await _drivers.execute_async(db, _IDLE_TIMEOUT)
             await barriers.fence_async(db, held, namespace=self._namespace)
             if self._key:
-                tx.first, tx.result = await barriers.once_async(db, self._key, self._payload)
+                tx.first, tx.result = await barriers.once_async(db, self._key, self._describe(held))
+            await _rows.expire_async(db)
             is_first = tx.first
 
             yield tx

@@ -1,7 +1,7 @@
 """Tells whether a request comes from the code that will end a transaction, and so must not wait.
 
 SQLAlchemy has no current session, so the evidence is who has used one. A context owns the sessions
-and connections through which its blocks have written, and the last on which it began a transaction.
+and connections through which its blocks have written, and the last session that it has begun.
 Its copies inherit them, since a caller that awaits a task or a thread would wait for itself too.
 """
 
@@ -29,7 +29,7 @@ _begun: ContextVar[Reference | None] = ContextVar("quorumlock.begun", default=No
 _by_task = weakref.WeakKeyDictionary[object, weakref.WeakSet[object]]()
 
 
-def handle_begin(user: object, *_: object) -> None:
+def handle_begin(user: object) -> None:
     if running_task() or threading.current_thread() is threading.main_thread():
         _begun.set(weakref.ref(user))
 

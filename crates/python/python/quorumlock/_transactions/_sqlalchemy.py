@@ -23,11 +23,14 @@ def watch() -> bool:
     """Returns whether SQLAlchemy is being watched. Cheap once that is so."""
     modules: dict[str, Any] = sys.modules
 
-    engine = getattr(modules.get("sqlalchemy"), "Engine", None)  # From 2.0 on.
-    if engine is None:
+    dialect = getattr(modules.get("sqlalchemy"), "Dialect", None)  # From 2.0 on.
+    if dialect is None:
         return False
-    if engine not in _watched:
-        _listen(engine, begin=_owners.handle_begin, before_cursor_execute=_handle_statement)
+
+    # An engine's events, or a session's `do_orm_execute`, would slow every query noticeably.
+    if dialect not in _watched:
+        names = ("do_execute", "do_executemany", "do_execute_no_params")
+        _listen(dialect, **dict.fromkeys(names, _handle_statement))
 
     session = getattr(modules.get("sqlalchemy.orm"), "Session", None)
     if session and session not in _watched:
@@ -35,11 +38,11 @@ def watch() -> bool:
             session,
             after_transaction_create=_handle_create,
             after_begin=_handle_begin,
-            do_orm_execute=_handle_query,
             after_attach=_handle_use,
             after_commit=_handle_commit,
             after_transaction_end=_handle_end,
         )
+        _find_begun_sessions()
     return True
 
 
@@ -49,6 +52,16 @@ def _listen(target: object, **listeners: Any) -> None:
     for name, listener in listeners.items():
         event.listen(target, name, listener, insert=True)
     _watched.add(target)
+
+
+def _find_begun_sessions() -> None:
+    """Catches up on `after_begin`, if the client is older than the import. No public call can."""
+    everyone: Any = getattr(sys.modules["sqlalchemy.orm.session"], "_sessions", None)
+    for reference in everyone.valuerefs() if everyone else ():
+        if session := reference():
+            begun = getattr(session.get_transaction(), "_connections", {})
+            for connection, *_ in begun.copy().values():
+                _sessions[connection] = weakref.ref(session)
 
 
 def unflushed(session: Any) -> Transaction | None:
@@ -62,15 +75,20 @@ def unflushed(session: Any) -> Transaction | None:
 # ---- Writes
 
 
-def _handle_statement(connection: Any, _: object, statement: str, *rest: object) -> None:
-    if (records := recording()) and may_write(statement):
-        if transaction := _transaction_of(connection):
-            for writes in records:
-                writes.note(transaction)
+def _handle_statement(_: object, statement: str, *rest: Any) -> None:
+    context = rest[-1]
+    if not (records := recording()) or context is None:
+        return
 
+    connection = context.root_connection
+    reference = _sessions.get(connection)
+    session = reference() if reference else None
+    transaction = _transaction_of(connection, session) if may_write(statement) else None
 
-def _handle_query(state: Any) -> None:
-    _handle_use(state.session)
+    # The rows that a session reads can be changed without any event.
+    if subject := transaction or session:
+        for writes in records:
+            writes.note(subject)
 
 
 def _handle_use(session: object, *_: object) -> None:
@@ -78,18 +96,16 @@ def _handle_use(session: object, *_: object) -> None:
         writes.note(session)
 
 
-def _transaction_of(connection: Any) -> Transaction | None:
+def _transaction_of(connection: Any, session: Any) -> Transaction | None:
     root = connection.get_transaction()
     if root is None or connection._is_autocommit_isolation():
         return None
 
     # A session's end counts even if the connection's transaction goes on, as around a test.
-    reference = _sessions.get(connection)
-    if (session := reference() if reference else None) and session.in_transaction():
-        transaction = _transaction_of_session(session)
-    else:
-        transaction = _transaction_of_root(root)
+    if session and session.in_transaction():
+        return _transaction_of_session(session)
 
+    transaction = _transaction_of_root(root)
     transaction.users.add(connection)
     return transaction
 
@@ -121,16 +137,15 @@ def _handle_create(session: object, transaction: Any) -> None:
 
 def _handle_begin(session: object, _: object, connection: object) -> None:
     _sessions[connection] = weakref.ref(session)
-    _owners.handle_begin(session)
 
 
 def _handle_commit(session: Any) -> None:
-    if session in _transactions and not session.in_nested_transaction():
+    if _transactions and session in _transactions and not session.in_nested_transaction():
         _end(session)
 
 
 def _handle_end(session: object, transaction: Any) -> None:
-    if transaction.parent is None:
+    if _transactions and transaction.parent is None:
         _end(session)
 
 

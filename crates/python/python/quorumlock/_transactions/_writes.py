@@ -48,7 +48,8 @@ _recording: ContextVar[tuple[weakref.ref[Writes], ...]] = ContextVar(
 
 def recording() -> list[Writes]:
     """The records of the blocks that the caller is inside."""
-    return [writes for each in _recording.get() if (writes := each())]
+    references = _recording.get()
+    return [writes for each in references if (writes := each())] if references else []
 
 
 def may_write(statement: object) -> bool:
