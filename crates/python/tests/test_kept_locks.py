@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import contextvars
 import gc
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
@@ -67,7 +68,8 @@ def is_free(client, name):
             return True
         return False
 
-    return contextvars.Context().run(attempt)
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(contextvars.Context().run, attempt).result()
 
 
 def change(session):
@@ -151,6 +153,13 @@ def test_block_without_a_pending_write_releases(memory, engine, session):
         assert is_free(memory, "autocommit")
 
 
+def test_drivers_own_autocommit_leaves_nothing_to_wait_for(memory, bank):
+    with engine_for(bank.url, connect_args={"autocommit": True}) as engine, engine.connect() as db:
+        with memory.lock("k"):
+            db.execute(WRITE)
+        assert is_free(memory, "k")
+
+
 def test_writes_of_another_request_do_not_count(memory, session):
     with memory.lock("k"):
         contextvars.Context().run(change, session)
@@ -164,6 +173,8 @@ def test_writes_of_another_request_do_not_count(memory, session):
         ("/* app */ -- line\n (select 1) union (select 2)", False),
         ("WITH a AS (SELECT updated FROM t FOR UPDATE) SELECT * FROM a", False),
         ('SAVEPOINT "s1"', False),
+        ("SELECT now() AS now_1", False),
+        ("SELECT set_config('app.tenant', '7', true)", False),
         ("SET LOCAL lock_timeout = 5", False),
         ("/* select */ INSERT INTO t SELECT 1", True),
         ("WITH a AS (DELETE FROM t RETURNING *) SELECT * FROM a", True),

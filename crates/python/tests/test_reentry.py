@@ -9,14 +9,16 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated
 
+import anyio
 import pytest
 from fastapi import BackgroundTasks, Depends, FastAPI
+from fastapi.concurrency import run_in_threadpool
 from sqlalchemy import orm
 
 import quorumlock
 import servers
 from quorumlock import barriers
-from test_kept_locks import Account, bank, change, engine, is_free, session  # noqa: F401
+from test_kept_locks import READ, WRITE, Account, bank, change, engine, is_free, session  # noqa: F401
 from test_recipes import post
 
 
@@ -172,22 +174,32 @@ def test_transactions_on_postgres_never_all_wait_for_a_connection(database, engi
 # ---- Who counts as the same transaction
 
 
-def test_tasks_and_threads_that_the_owner_awaits_enter(memory, session):
-    async def in_task():
-        keep(memory, "k", session)
+def in_new_context(main):
+    """Runs a coroutine as a request does, without the sessions of the fixtures and other tests."""
+    return contextvars.Context().run(asyncio.run, main)
 
+
+async def keep_in_task(client, session):
+    keep(client, "k", session)
+
+
+def test_tasks_and_threads_that_the_owner_awaits_enter(memory, session):
     async def main():
         await memory.lock("k").run_in_thread(change, session)
         await memory.lock("k", wait=0).run_in_thread(change, session)
-        await asyncio.create_task(in_task())
-        session.rollback()
+        await asyncio.create_task(keep_in_task(memory, session))
 
-        # These two share only their parent, which has begun the transaction.
-        session.begin()
-        for _ in range(2):
-            await asyncio.to_thread(keep, memory, "k", session)
+    in_new_context(main())
 
-    asyncio.run(main())
+
+def test_tasks_and_threads_of_a_sessions_creator_enter_in_turn(memory, engine):
+    async def main():
+        with orm.Session(engine) as session:
+            for _ in range(2):
+                await asyncio.to_thread(keep, memory, "k", session)
+                await asyncio.shield(keep_in_task(memory, session))
+
+    in_new_context(main())
 
 
 def test_next_job_of_an_executors_thread_waits(memory, engine, session):
@@ -201,19 +213,30 @@ def test_next_job_of_an_executors_thread_waits(memory, engine, session):
             thread.submit(twice, other).result()
 
 
-def test_tasks_whose_sessions_one_parent_has_begun_exclude_each_other(memory, engine):
-    async def work(session):
-        keep(memory, "k", session)
-
+@pytest.mark.parametrize("order", [1, -1])
+def test_tasks_whose_sessions_one_parent_has_created_exclude_each_other(memory, engine, order):
     async def main():
         with orm.Session(engine) as first, orm.Session(engine) as second:
-            first.begin()
-            await asyncio.create_task(work(first))
-            second.begin()
-            await asyncio.create_task(work(second))
+            await asyncio.gather(*[keep_in_task(memory, each) for each in (first, second)[::order]])
 
     with pytest.raises(quorumlock.LockHeld):
-        asyncio.run(main())
+        in_new_context(main())
+
+
+@pytest.mark.parametrize("kind", ["session", "session from a thread", "connection"])
+def test_request_that_has_inherited_anothers_context_waits(memory, engine, kind):
+    """uvicorn does that after a large body."""
+
+    async def request(has_successor):
+        create = engine.connect if kind == "connection" else orm.sessionmaker(engine)
+        with await run_in_threadpool(create) if "thread" in kind else create() as db:
+            async with memory.lock("k", wait=0):
+                db.execute(WRITE if has_successor else READ)
+            if has_successor:
+                await asyncio.create_task(request(False))
+
+    with pytest.raises(quorumlock.LockHeld):
+        in_new_context(request(True))
 
 
 def test_every_part_of_a_fastapi_request_enters_but_no_other_request(memory, session):
@@ -227,9 +250,43 @@ def test_every_part_of_a_fastapi_request_enters_but_no_other_request(memory, ses
         dependency()
         tasks.add_task(dependency)
 
-    def request():
-        return contextvars.Context().run(asyncio.run, post(app, "/"))
-
-    assert request() == 200
+    assert in_new_context(post(app, "/")) == 200
     with pytest.raises(quorumlock.LockHeld):
-        request()
+        in_new_context(post(app, "/"))
+
+
+# ---- Other requests must let the transaction reach its commit
+
+
+def test_waiters_leave_fastapi_a_thread_for_the_holder(memory, engine):
+    app = FastAPI()
+
+    def get_db():
+        with orm.Session(engine) as session:
+            yield session
+
+    @app.post("/")
+    def endpoint(session: Annotated[orm.Session, Depends(get_db)]) -> dict:  # Checked on a thread.
+        with memory.lock("k", wait=25):
+            session.add(Account())
+        return {}
+
+    async def main():
+        assert set(await asyncio.gather(*(post(app, "/") for _ in range(100)))) == {200}
+        assert anyio.to_thread.current_default_thread_limiter().total_tokens == 40
+
+    in_new_context(main())
+
+
+def test_wait_that_blocks_the_holders_loop_is_refused(memory, engine):
+    async def request():
+        with orm.Session(engine) as session:
+            with memory.lock("k"):
+                session.add(Account())
+            await asyncio.sleep(0)
+
+    async def main():
+        await asyncio.gather(request(), request())
+
+    with pytest.raises(quorumlock.LockHeld, match="use `async with`"):
+        in_new_context(main())

@@ -263,6 +263,26 @@ def test_block_may_commit_its_session(memory, engine, bank):
     assert bank.total() == 1
 
 
+def test_block_that_rolls_back_commits_nothing_without_its_key(memory, engine, bank):
+    with orm.Session(engine) as session:
+        with memory.transaction(session, "k", once="p"):
+            session.rollback()
+        with pytest.raises(RuntimeError, match="rolled back"):
+            with memory.transaction(session, "k", once="p"):
+                session.rollback()
+                session.execute(sqlalchemy.text(CHARGE))
+        session.commit()
+    assert bank.total() == bank.count("quorumlock.keys") == 0
+
+
+def test_block_may_commit_the_transaction_that_it_has_joined(memory, engine, bank):
+    with orm.Session(engine) as session, session.begin():
+        with memory.transaction(session, "k", once="p"):
+            session.execute(sqlalchemy.text(CHARGE))
+            session.commit()
+    assert bank.total() == 1
+
+
 @pytest.mark.parametrize("connect", [psycopg.connect, psycopg2.connect])
 def test_drivers_transaction_is_joined_and_its_fence_keeps_others_out(memory, bank, db, connect):
     with contextlib.closing(connect(bank.url)) as outer:

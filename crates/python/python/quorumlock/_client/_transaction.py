@@ -22,6 +22,11 @@ _IDLE_TIMEOUT = _drivers.Statement(
     "/*NO LOAD BALANCE*/ SELECT set_config('idle_in_transaction_session_timeout', '30s', true)"
     " WHERE current_setting('idle_in_transaction_session_timeout') = '0'"
 )
+_PROBE = _drivers.Statement("/*NO LOAD BALANCE*/ SELECT 1")
+_ROLLED_BACK = (
+    "the block has rolled back its transaction and gone on, so its later writes are undone too:"
+    " a repeat would not notice them; to recover from an error, use a savepoint"
+)
 
 
 @dataclass(slots=True)
@@ -125,13 +130,11 @@ class TransactionRequest:
                 if self._key:
                     tx.first, tx.result = barriers.once(db, self._key, self._describe(held))
                 _rows.expire(db)
-                is_first = tx.first
+                claimed = self._key if tx.first else None
 
                 yield tx
 
-                _begin.raise_if_aborted(db)
-                if self._key and is_first and tx.result is not None:
-                    barriers.store(db, self._key, tx.result)
+                self._conclude(db, tx, claimed)
                 if recorder := held._watch.recorder:
                     for each in _libraries.open_transactions(recorder):
                         each.locks.add(_Leave(lock.close))
@@ -147,13 +150,36 @@ class TransactionRequest:
             if self._key:
                 tx.first, tx.result = await barriers.once_async(db, self._key, self._describe(held))
             await _rows.expire_async(db)
-            is_first = tx.first
+            claimed = self._key if tx.first else None
 
             yield tx
 
-            await _begin.raise_if_aborted_async(db)
-            if self._key and is_first and tx.result is not None:
-                await barriers.store_async(db, self._key, tx.result)
+            await self._conclude_async(db, tx, claimed)
+
+    def _conclude(self, db: object, tx: Transaction, claimed: str | None) -> None:
+        """Checks that the transaction is fit to commit, and stores the result.
+
+        After an error that the block has caught, the drivers would report a rollback as a commit,
+        but any other statement fails. After a rollback, the key can be claimed again.
+        """
+        if (checked := _begin.still_open(db)) and not claimed:
+            _drivers.execute(checked, _PROBE)
+        elif checked and claimed and barriers.once(checked, claimed, self._describe(tx.held)):
+            raise RuntimeError(_ROLLED_BACK)
+
+        if claimed and tx.result is not None:
+            barriers.store(db, claimed, tx.result)
+
+    async def _conclude_async(self, db: object, tx: Transaction, claimed: str | None) -> None:
+        if (checked := _begin.still_open(db)) and not claimed:
+            await _drivers.execute_async(db, _PROBE)
+        elif (
+            checked and claimed and await barriers.once_async(db, claimed, self._describe(tx.held))
+        ):
+            raise RuntimeError(_ROLLED_BACK)
+
+        if claimed and tx.result is not None:
+            await barriers.store_async(db, claimed, tx.result)
 
 
 def _key_text(once: object) -> str | None:

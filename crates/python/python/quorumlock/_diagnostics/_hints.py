@@ -48,21 +48,20 @@ def for_own_lock(request: Request, blocked: TaskRef | None, holds: Sequence[Hold
     wanted = set(request.resources)
     rivals = [hold for hold in holds if not wanted.isdisjoint(hold.request.resources)]
 
-    if rivals and all(rival.is_kept for rival in rivals):
-        return [_KEPT]
-
     hints = []
-    if any(_is_other_task_of_loop(rival.task, blocked) for rival in rivals):
+    if any(is_other_task_of_loop(rival.task, blocked) for rival in rivals):
         hints.append(_BLOCKED_LOOP)
 
-    if request.reentrant and all(rival.request.reentrant for rival in rivals):
+    if rivals and all(rival.is_kept for rival in rivals):
+        hints.append(_KEPT)
+    elif request.reentrant and all(rival.request.reentrant for rival in rivals):
         hints.append(_OTHER_OWNER)
     elif request.could_nest and not hints:
         hints.append(_NOT_REENTRANT)
     return hints
 
 
-def _is_other_task_of_loop(holder: TaskRef | None, waiter: TaskRef | None) -> bool:
+def is_other_task_of_loop(holder: TaskRef | None, waiter: TaskRef | None) -> bool:
     holding = holder() if holder else None
     waiting = waiter() if waiter else None
     if holding is None or waiting is None or holding.done():

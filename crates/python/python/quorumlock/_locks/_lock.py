@@ -3,7 +3,7 @@
 import asyncio
 import contextvars
 import threading
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
@@ -11,12 +11,12 @@ from .._backend._connection import Connection
 from .._diagnostics._monitor import Watch, log
 from .._diagnostics._thread_pool import warn_if_in_dependency
 from .._errors import InvalidArgument
-from .._native import Acquisition, Guard
+from .._native import Guard
 from .._options._request import Request
 from .._stack import _callers, _statement
 from .._transactions import _kept, _libraries, _owners
 from .._transactions._recorder import Recorder
-from .._transactions._reentry import Reentry
+from .._transactions._start import finish, finish_async, start
 from . import _nesting
 from ._block import Block
 from ._decorator import call_under, decorate
@@ -76,9 +76,9 @@ class Lock(Generic[Fence]):
         """
         self._require_no_block()
         warn_if_in_dependency(self._request)
-        acquisition = self._start()
+        acquisition = start(self._connection, self._request, is_blocking=True)
         try:
-            return self._held(self._finish(acquisition))
+            return self._held(finish(acquisition, self._connection, self._request))
         except BaseException:
             acquisition.abandon()
             raise
@@ -86,9 +86,9 @@ class Lock(Generic[Fence]):
     async def acquire_async(self) -> Held[Fence]:
         """As `acquire`. Cancellation rolls the attempt back."""
         self._require_no_block()
-        acquisition = self._start()
+        acquisition = start(self._connection, self._request, is_blocking=False)
         try:
-            guard = await self._finish_async(acquisition)
+            guard = await finish_async(acquisition, self._connection, self._request)
             return self._held(guard)
         except BaseException:
             acquisition.abandon()
@@ -108,9 +108,9 @@ class Lock(Generic[Fence]):
         The manual has recipes for that.
         """
         client = self._connection.client
-        acquisition = self._start()
+        acquisition = start(self._connection, self._request, is_blocking=False)
         try:
-            guard = await self._finish_async(acquisition)
+            guard = await finish_async(acquisition, self._connection, self._request)
             block = self._block(guard)
         except BaseException:
             acquisition.abandon()
@@ -160,10 +160,10 @@ class Lock(Generic[Fence]):
             return nested
 
         warn_if_in_dependency(self._request)
-        acquisition = self._start()
+        acquisition = start(self._connection, self._request, is_blocking=True)
         block = None
         try:
-            block = self._block(self._finish(acquisition))
+            block = self._block(finish(acquisition, self._connection, self._request))
             return self._enter(block, statement, scope)
         except BaseException:
             acquisition.abandon()
@@ -190,10 +190,10 @@ class Lock(Generic[Fence]):
         if scope and (nested := self._nest(scope, statement, task)):
             return nested
 
-        acquisition = self._start()
+        acquisition = start(self._connection, self._request, is_blocking=False)
         block = None
         try:
-            guard = await self._finish_async(acquisition)
+            guard = await finish_async(acquisition, self._connection, self._request)
             block = self._block(guard)
             block.cancel_on_loss(task)
             return self._enter(block, statement, scope)
@@ -213,21 +213,6 @@ class Lock(Generic[Fence]):
         block: Block | None = None,
     ) -> Coroutine[Any, Any, None]:
         return (block or self._leave()).leave_async(raised)
-
-    def _start(self) -> Acquisition[Guard] | Reentry:
-        if _kept.locks and (reentry := Reentry.of(self._connection, self._request)):
-            return reentry
-        return self._connection.acquire(self._request)
-
-    def _finish(self, acquisition: Acquisition[Guard] | Reentry) -> Guard:
-        if isinstance(acquisition, Reentry):
-            return acquisition.finish()
-        return self._connection.finish(acquisition, self._request)
-
-    def _finish_async(self, acquisition: Acquisition[Guard] | Reentry) -> Awaitable[Guard]:
-        if isinstance(acquisition, Reentry):
-            return acquisition.finish_async()
-        return self._connection.finish_async(acquisition, self._request)
 
     def _scope(self) -> Scope | None:
         """Identifies the locks in which this request can nest, if it is reentrant."""

@@ -8,6 +8,7 @@ Invariants:
 
 import functools
 import os
+import weakref
 from collections.abc import Callable, Hashable, Iterable
 from typing import Any
 
@@ -18,7 +19,7 @@ from .._native import Guard, Operation
 from .._options._advisory import Key
 from .._options._request import Request
 from .._runtime._wait import wait
-from . import _owners
+from . import _owners, _thread_pool
 from ._transaction import Transaction
 
 # By the servers and the resource.
@@ -38,6 +39,9 @@ class KeptLock(Watch):
         servers = connection.servers
         self._keys = [(servers, resource) for resource in request.resources]
         self._idle: list[bool] = []  # A flag that only one thread can pop.
+
+        if host := _thread_pool.host_task():
+            self.task = weakref.ref(host)
 
         self._monitor.watches[self] = None
         locks.update(dict.fromkeys(self._keys, self))
@@ -63,6 +67,7 @@ class KeptLock(Watch):
 
         extension = self.guard.renew(watchdog=False)
         self._idle.append(True)
+        _thread_pool.lend_places()
         self.release_if_unused(in_background=True)  # Another thread may have just committed.
         return extension
 
@@ -111,3 +116,11 @@ class KeptLock(Watch):
             log.warning("%s; it was being kept for a transaction that wrote under it", error)
         elif error:
             log.warning("release not confirmed; the lock may remain until it expires: %s", error)
+
+
+def overlapping(connection: Connection, request: Request) -> list[KeptLock]:
+    if request.permits and request.permits > 1:  # Only its first slot has the resource's name.
+        return []
+    servers = connection.servers
+    found = (locks.get((servers, resource)) for resource in request.resources)
+    return list(dict.fromkeys(filter(None, found)))

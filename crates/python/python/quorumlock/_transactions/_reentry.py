@@ -40,7 +40,7 @@ class Reentry:
     @classmethod
     def of(cls, connection: Connection, request: Request) -> Self | None:
         """Returns `None` if no lock that the caller keeps is in the way."""
-        candidates = _overlapping(connection, request) or _with_connections(connection)
+        candidates = _kept.overlapping(connection, request) or _with_connections(connection)
         users = _libraries.owned() if candidates else []
         is_own = any(lock.belongs_to(users) for lock in candidates)
         return cls(connection, request, users) if is_own else None
@@ -106,7 +106,7 @@ class Reentry:
                     lock.release_in_background()
 
     def _take_overlapping(self) -> Generator[_Step, Any, None]:
-        for lock in _overlapping(self._connection, self._request):
+        for lock in _kept.overlapping(self._connection, self._request):
             if not (lock.belongs_to(self._users) and lock.take()):
                 continue
             if not lock.guard.is_held():
@@ -155,14 +155,6 @@ def _advance(
         return steps.send(guard)
     except StopIteration as end:
         return cast(Guard | JointGuard, end.value)
-
-
-def _overlapping(connection: Connection, request: Request) -> list[KeptLock]:
-    if request.permits and request.permits > 1:  # Only its first slot has the resource's name.
-        return []
-    servers = connection.servers
-    found = (_kept.locks.get((servers, resource)) for resource in request.resources)
-    return list(dict.fromkeys(filter(None, found)))
 
 
 def _with_connections(connection: Connection) -> list[KeptLock]:

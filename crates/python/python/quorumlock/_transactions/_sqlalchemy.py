@@ -4,6 +4,7 @@ The asynchronous classes wrap these, and run their events in the task's context.
 """
 
 import contextlib
+import functools
 import sys
 import weakref
 from typing import Any
@@ -16,7 +17,7 @@ from ._writes import may_write, recording
 _transactions = weakref.WeakKeyDictionary[object, Transaction]()
 # The session that has last begun on each connection.
 _sessions = weakref.WeakKeyDictionary[object, weakref.ref[Any]]()
-_watched: set[object] = set()
+_watched: dict[object, object] = {}
 
 
 def watch() -> bool:
@@ -28,22 +29,27 @@ def watch() -> bool:
         return False
 
     # An engine's events, or a session's `do_orm_execute`, would slow every query noticeably.
-    if dialect not in _watched:
+    if _is_new(dialect):
         names = ("do_execute", "do_executemany", "do_execute_no_params")
         _listen(dialect, **dict.fromkeys(names, _handle_statement))
 
     session = getattr(modules.get("sqlalchemy.orm"), "Session", None)
-    if session and session not in _watched:
+    if session and _is_new(session):
         _listen(
             session,
-            after_transaction_create=_handle_create,
             after_begin=_handle_begin,
             after_attach=_handle_use,
             after_commit=_handle_commit,
             after_transaction_end=_handle_end,
         )
+        _watch_creation(session)
         _find_begun_sessions()
     return True
+
+
+def _is_new(target: object) -> bool:
+    """True once, for one thread."""
+    return target not in _watched and _watched.setdefault(target, mine := object()) is mine
 
 
 def _listen(target: object, **listeners: Any) -> None:
@@ -51,7 +57,18 @@ def _listen(target: object, **listeners: Any) -> None:
     event: Any = sys.modules["sqlalchemy.event"]
     for name, listener in listeners.items():
         event.listen(target, name, listener, insert=True)
-    _watched.add(target)
+
+
+def _watch_creation(session_class: Any) -> None:
+    """There is no event for it. A session's first event can come after the request for a lock."""
+    initialize = session_class.__init__
+
+    @functools.wraps(initialize)
+    def initialize_and_tell(self: object, *args: object, **kwargs: object) -> None:
+        initialize(self, *args, **kwargs)
+        _owners.handle_new_session(self)
+
+    session_class.__init__ = initialize_and_tell
 
 
 def _find_begun_sessions() -> None:
@@ -98,7 +115,8 @@ def _handle_use(session: object, *_: object) -> None:
 
 def _transaction_of(connection: Any, session: Any) -> Transaction | None:
     root = connection.get_transaction()
-    if root is None or connection._is_autocommit_isolation():
+    autocommit = getattr(connection.connection.dbapi_connection, "autocommit", None)
+    if root is None or autocommit is True or connection._is_autocommit_isolation():
         return None
 
     # A session's end counts even if the connection's transaction goes on, as around a test.
@@ -127,12 +145,6 @@ def _transaction_of_session(session: object) -> Transaction:
 
 
 # ---- The life of a session's transaction
-
-
-def _handle_create(session: object, transaction: Any) -> None:
-    if transaction.parent is None:
-        _owners.handle_begin(session)
-        _handle_use(session)
 
 
 def _handle_begin(session: object, _: object, connection: object) -> None:

@@ -13,7 +13,8 @@ _READ = re.compile(
     rf"""{_START}(?:
         (?:savepoint|release|rollback|begin|set|show|describe|explain|pragma|values|table)\b
         | with\b (?!.*\b(?:insert|(?<!for\s)update|delete|merge)\b)
-        # A function that is selected from nowhere is called for its effect, as our barriers are.
+        | select\s+(?:now|set_config|current_\w+|version|nextval|pg_\w+)\(
+        # Another function that is selected from nowhere is called for its effect, as ours are.
         | select\b (?!\s+[\w."]+\((?!.*\bfrom\b)) (?!.*\bquorumlock\.)
     )""",
     re.IGNORECASE | re.DOTALL | re.VERBOSE,

@@ -12,16 +12,11 @@ from typing import Any
 
 from .._options._arguments import wrong_type
 from ._drivers import (
-    Statement,
-    execute,
-    execute_async,
     has_begun,
     is_a,
     is_django,
     require_postgres,
 )
-
-_PROBE = Statement("/*NO LOAD BALANCE*/ SELECT 1")
 
 
 def begin(db: Any) -> AbstractContextManager[Any]:
@@ -73,17 +68,13 @@ def begin_async(db: Any) -> AbstractAsyncContextManager[Any]:
     raise wrong_type("db", f"{expected} (a synchronous one needs `with`)", db)
 
 
-def raise_if_aborted(db: Any) -> None:
-    """After an error that the block has caught, the drivers would report a rollback as a commit."""
+def still_open(db: Any) -> Any | None:
+    """What to check the transaction through, or `None` if the block has ended it and begun none."""
     if is_django(db):
-        db = db.connection  # A deliberate `set_rollback` is no error.
-    if not is_a(db, "sqlalchemy.engine", "Connection") or db.in_transaction():
-        execute(db, _PROBE)
-
-
-async def raise_if_aborted_async(db: Any) -> None:
-    if not is_a(db, "sqlalchemy.ext.asyncio", "AsyncConnection") or db.in_transaction():
-        await execute_async(db, _PROBE)
+        return db.connection  # A deliberate `set_rollback` is no error.
+    if is_a(db, "psycopg2.extensions", "connection"):
+        return db if has_begun(db) else None
+    return db if not hasattr(db, "in_transaction") or db.in_transaction() else None
 
 
 @contextlib.contextmanager
@@ -134,7 +125,10 @@ def _session(db: Any) -> Iterator[Any]:
     inner = db.begin_nested() if outer else db.begin()
     try:
         yield db
-        (db if is_ours else inner).commit()
+        if is_ours:
+            db.commit()
+        elif inner is db.get_nested_transaction():
+            inner.commit()
     except BaseException:
         if inner in (db.get_nested_transaction(), db.get_transaction()):
             inner.rollback()
