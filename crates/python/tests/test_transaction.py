@@ -283,19 +283,61 @@ def test_block_may_commit_the_transaction_that_it_has_joined(memory, engine, ban
     assert bank.total() == 1
 
 
-@pytest.mark.parametrize("connect", [psycopg.connect, psycopg2.connect])
-def test_drivers_transaction_is_joined_and_its_fence_keeps_others_out(memory, bank, db, connect):
-    with contextlib.closing(connect(bank.url)) as outer:
-        outer.cursor().execute("SELECT 1")
+@pytest.mark.parametrize("driver", ["psycopg ", "psycopg2 ", "async_psycopg "])
+def test_transaction_that_a_drivers_query_has_begun_is_committed(memory, bank, driver):
+    async def main():
+        async with contextlib.AsyncExitStack() as stack:
+            db, is_async = await open_driver(stack, driver, bank)
+            await execute(db, "SELECT 1")
+
+            async with contextlib.AsyncExitStack() as block:
+                request = memory.transaction(db, "k")
+                await block.enter_async_context(request) if is_async else block.enter_context(
+                    request
+                )
+                await execute(db, CHARGE)
+            assert bank.total() == 1
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("driver", ["psycopg ", "psycopg2 ", "sqlalchemy session"])
+def test_inner_call_does_not_commit_the_outer_one(memory, bank, driver):
+    async def main():
+        async with contextlib.AsyncExitStack() as stack:
+            db, _ = await open_driver(stack, driver, bank)
+            with pytest.raises(ValueError), memory.transaction(db, "outer", once="p"):
+                with memory.transaction(db, "inner"):
+                    await execute(db, CHARGE)
+                raise ValueError
+
+    asyncio.run(main())
+    assert bank.total() == bank.count("quorumlock.keys") == 0
+
+
+def test_connection_of_sqlalchemy_is_joined_only_in_a_block(memory, engine, bank):
+    with engine.connect() as db:
+        db.exec_driver_sql("SELECT 1")
+        with pytest.raises(InvalidArgument, match="open transaction"), memory.transaction(db, "k"):
+            pass
+        db.rollback()
+
+        with db.begin():
+            with memory.transaction(db, "k"):
+                db.exec_driver_sql(CHARGE)
+            assert bank.total() == 0 and not is_free(memory, "k")
+    assert bank.total() == 1
+
+
+def test_drivers_block_is_joined_and_its_fence_keeps_others_out(memory, bank, db):
+    with psycopg.connect(bank.url) as outer, outer.transaction():
         with pytest.raises(ValueError), memory.transaction(outer, "account:0", once="p"):
             raise ValueError
-        with memory.transaction(outer, "account:0", once="p"):
-            outer.cursor().execute(CHARGE)
+        assert pay(memory, outer)
 
         db.execute("SET lock_timeout = 1")
         with pytest.raises(psycopg.errors.LockNotAvailable):
             pay(memory, db, "q")
-        outer.commit()
     assert not pay(memory, db) and bank.total() == 1
 
 

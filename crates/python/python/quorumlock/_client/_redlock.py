@@ -210,8 +210,8 @@ class Redlock:
                 if tx.first:
                     charge(tx.db)
 
-        An open transaction is joined with a savepoint, and its owner commits. But a SQLAlchemy
-        session is committed unless `begin()` was called on it. The rows that it has loaded expire.
+        A transaction that the caller has opened is joined with a savepoint. One that an earlier
+        query has begun is committed. The rows that a SQLAlchemy session has loaded expire.
 
         Before the block, it raises `Unavailable`, `barriers.StaleFence` or `barriers.KeyConflict`.
         From then on the database keeps other holders out, so a loss of the lock is only logged.

@@ -1,7 +1,8 @@
 """Runs a block in a transaction, whichever library `db` comes from.
 
-Each context manager takes a connection if `db` is a pool, yields what to query, and commits. If a
-transaction is open already, it uses a savepoint, and leaves the commit to that transaction's owner.
+Each context manager takes a connection if `db` is a pool, yields what to query, and commits. In an
+open transaction it uses a savepoint, and leaves the commit to the code that has opened that. One
+that a query has begun implicitly may have no such owner, and so is committed too.
 """
 
 import contextlib
@@ -10,6 +11,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Any
 
+from .._errors import InvalidArgument
 from .._options._arguments import wrong_type
 from ._drivers import (
     has_begun,
@@ -18,20 +20,23 @@ from ._drivers import (
     require_postgres,
 )
 
+# The connections of psycopg2 that are inside one of our blocks.
+_psycopg2_blocks: set[object] = set()
+
 
 def begin(db: Any) -> AbstractContextManager[Any]:
     """Checks `db` at once, but uses it only when the result is entered."""
     if is_django(db):
         require_postgres(db.vendor)
-        return _yielding(db, lambda: sys.modules["django.db.transaction"].atomic(db.alias))
+        return _django(db)
     if is_a(db, "psycopg", "Connection"):
-        return _yielding(db, db.transaction)
+        return _psycopg(db)
     if is_a(db, "psycopg2.extensions", "connection"):
         return _psycopg2(db)
     if is_a(db, "sqlalchemy.orm", "Session", "scoped_session"):
         return _session(db() if callable(db) else db)
     if is_a(db, "sqlalchemy.engine", "Connection"):
-        return _yielding(db, lambda: db.begin_nested() if db.in_transaction() else db.begin())
+        return _sqlalchemy(db)
 
     if is_a(db, "sqlalchemy.engine", "Engine"):
         return _borrowing(db.connect)
@@ -48,8 +53,10 @@ def begin(db: Any) -> AbstractContextManager[Any]:
 
 def begin_async(db: Any) -> AbstractAsyncContextManager[Any]:
     """As `begin`."""
-    if is_a(db, "psycopg", "AsyncConnection") or is_a(db, "asyncpg", "Connection"):
-        return _yielding_async(db)
+    if is_a(db, "psycopg", "AsyncConnection"):
+        return _psycopg_async(db)
+    if is_a(db, "asyncpg", "Connection"):
+        return _asyncpg(db)
     if is_a(db, "sqlalchemy.ext.asyncio", "async_scoped_session"):
         db = db()
     if is_a(db, "sqlalchemy.ext.asyncio", "AsyncConnection", "AsyncSession"):
@@ -78,14 +85,47 @@ def still_open(db: Any) -> Any | None:
 
 
 @contextlib.contextmanager
-def _yielding(db: Any, transaction: Callable[[], Any]) -> Iterator[Any]:
-    with transaction():
+def _django(db: Any) -> Iterator[Any]:
+    with sys.modules["django.db.transaction"].atomic(db.alias):
         yield db
 
 
+@contextlib.contextmanager
+def _psycopg(db: Any) -> Iterator[Any]:
+    with db.transaction():
+        yield db
+    if _is_outside_blocks(db):
+        db.commit()
+
+
 @contextlib.asynccontextmanager
-async def _yielding_async(db: Any) -> AsyncIterator[Any]:
+async def _psycopg_async(db: Any) -> AsyncIterator[Any]:
     async with db.transaction():
+        yield db
+    if _is_outside_blocks(db):
+        await db.commit()
+
+
+def _is_outside_blocks(db: Any) -> bool:
+    """Whether psycopg has begun a transaction by itself. It has no public count of its blocks."""
+    return not db.autocommit and has_begun(db) and not db._num_transactions
+
+
+@contextlib.asynccontextmanager
+async def _asyncpg(db: Any) -> AsyncIterator[Any]:
+    async with db.transaction():
+        yield db
+
+
+@contextlib.contextmanager
+def _sqlalchemy(db: Any) -> Iterator[Any]:
+    """A connection does not tell a transaction that a query has begun from one of `begin()`."""
+    if db.in_transaction() and db._trans_context_manager is None:
+        raise InvalidArgument(
+            "the connection has an open transaction, which this call would not commit; end it"
+            " first, or open it as `with connection.begin():`"
+        )
+    with db.begin_nested() if db.in_transaction() else db.begin():
         yield db
 
 
@@ -116,10 +156,7 @@ async def _through_run_sync(db: Any) -> AsyncIterator[Any]:
 
 @contextlib.contextmanager
 def _session(db: Any) -> Iterator[Any]:
-    """Also commits a transaction that a mere query has begun, since that may have no owner.
-
-    It is not `with db.begin()`, which would refuse every query after a commit in the block.
-    """
+    """It is not `with db.begin()`, which would refuse every query after a commit in the block."""
     outer = db.get_transaction()
     is_ours = not outer or (outer.origin.name == "AUTOBEGIN" and not db.in_nested_transaction())
     inner = db.begin_nested() if outer else db.begin()
@@ -139,7 +176,7 @@ def _session(db: Any) -> Iterator[Any]:
 
 @contextlib.contextmanager
 def _psycopg2(db: Any) -> Iterator[Any]:
-    """It has no savepoints of its own, and `with db` cannot be nested."""
+    """It has no savepoints of its own, and `with db` can be neither nested nor detected."""
 
     def sql(statement: str) -> Callable[[], None]:
         def run() -> None:
@@ -148,9 +185,10 @@ def _psycopg2(db: Any) -> Iterator[Any]:
 
         return run
 
+    is_nested = db in _psycopg2_blocks
     if has_begun(db):
         sql("SAVEPOINT quorumlock")()
-        commit = sql("RELEASE quorumlock")
+        commit = sql("RELEASE quorumlock") if db.autocommit or is_nested else db.commit
         roll_back = sql("ROLLBACK TO quorumlock; RELEASE quorumlock")
     elif db.autocommit:
         sql("BEGIN")()
@@ -158,12 +196,16 @@ def _psycopg2(db: Any) -> Iterator[Any]:
     else:
         commit, roll_back = db.commit, db.rollback
 
+    _psycopg2_blocks.add(db)
     try:
         yield db
     except BaseException:
         if not db.closed:
             roll_back()
         raise
+    finally:
+        if not is_nested:
+            _psycopg2_blocks.discard(db)
     commit()
 
 
