@@ -13,7 +13,7 @@ import warnings
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from .._errors import Error, LockLost, NoQuorum, from_native
 from .._native import Acquisition, Client, Guard, Notifier, Operation
@@ -21,9 +21,6 @@ from .._options._request import Request
 from .._runtime import _clock, _threads
 from .._runtime._wait import Dispatcher, wait_for_keys
 from . import _hints, _reporter
-
-if TYPE_CHECKING:
-    from .._transactions._recorder import Recorder
 
 log = logging.getLogger("quorumlock")
 
@@ -143,8 +140,8 @@ class Watch:
     grace: float | None = None
     # Whether its block has ended, and only a transaction keeps it.
     is_kept = False
-    # What its blocks write, if a transaction could outlast them.
-    recorder: "Recorder | None" = None
+    # The `Recorder` of what its blocks write, if a transaction could outlast them.
+    recorder: Any = None
     _has_logged_age = False
     _is_collected = False
     _collected_since: float | None = None

@@ -9,6 +9,7 @@ from .._errors import Failure, LockLost, from_native
 from .._native import Operation
 from .._options._arguments import Duration, Name, duration
 from .._runtime._wait import wait, wait_async
+from .._transactions._recorder import Recorder
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -194,7 +195,7 @@ class Held(Generic[Fence]):
         self, *, finished: bool = False, may_keep: bool = False
     ) -> Operation[str | None]:
         """With `may_keep`, the open transactions that have written under the lock take it over."""
-        recorder = self._watch.recorder if may_keep else None
+        recorder: Recorder | None = self._watch.recorder if may_keep else None
 
         # Stopping first spares the monitor's thread a wake-up.
         self._watch.stop()
