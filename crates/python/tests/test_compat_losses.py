@@ -221,8 +221,8 @@ def test_watchdog_keeps_its_ttl_where_that_adds_no_risk(policy, caplog):
 
 def test_rival_that_sleeps_through_the_roll_call_of_a_new_ledger_stays_out():
     def is_over():
-        since = client.hget(LEDGER, "quorumlock:since")
-        return client.hexists(LEDGER, "k") and int(since) / 1e6 + 2.1 < time.time()
+        since, entry = client.hmget(LEDGER, "quorumlock:since", "k")
+        return since and entry and int(since) / 1e6 + 2.1 < time.time()
 
     class Paused(compat.Lock):
         def do_acquire(self, token):
