@@ -2,7 +2,7 @@
 
 use super::{LEDGER, assert_held, command, evicting, holder_and_rival, listed, overflow};
 use crate::fixture::{GENEROUS, builder_for, connect_all_with};
-use crate::support::{calls, connect_all, eventually, ms, secs, user_without};
+use crate::support::{connect_all, eventually, ms, secs, user_without};
 use futures_util::future::join_all;
 use quorumlock::{Guard, Redlock, Restarts};
 use quorumlock_masters::{Fleet, Server};
@@ -21,6 +21,14 @@ fn set_policy(fleet: &Fleet, policy: &str) {
     for server in fleet.iter() {
         command(server, &format!("CONFIG SET maxmemory-policy {policy}"));
     }
+}
+
+/// The ID of the socket that the only handle uses. It tries a second one whenever a reply is late.
+fn oldest_socket(server: &Server) -> u64 {
+    let clients = command(server, "CLIENT LIST").text();
+    let sockets = clients.lines().filter(|it| it.contains("name=quorumlock"));
+    let ids = sockets.filter_map(|it| it.strip_prefix("id=")?.split(' ').next()?.parse().ok());
+    ids.min().unwrap()
 }
 
 async fn hold(redlock: &Redlock) -> Guard {
@@ -98,7 +106,7 @@ async fn a_change_of_the_policy_fails_no_try_and_costs_no_lock_or_connection() {
         let fleet = Fleet::start(1);
         let redlock = connect_all_with(builder_for(fleet.urls()).restarts(restarts)).await;
         let guard = hold(&redlock).await;
-        let connections = calls(&fleet[0], "hello");
+        let socket = oldest_socket(&fleet[0]);
 
         for policy in ["volatile-lru", "allkeys-lru", "noeviction"] {
             set_policy(&fleet, policy);
@@ -116,6 +124,6 @@ async fn a_change_of_the_policy_fails_no_try_and_costs_no_lock_or_connection() {
             join_all(guards.iter().map(Guard::release)).await;
         }
         guard.extend(secs(60)).await.unwrap();
-        assert_eq!(calls(&fleet[0], "hello"), connections, "{restarts:?}");
+        assert_eq!(oldest_socket(&fleet[0]), socket, "{restarts:?}");
     }
 }
