@@ -1,6 +1,6 @@
 //! A release races an extension (case 8): whatever arrives when, no key and no command is left.
 
-use super::support::{SeededRng, is_delete, is_extension, is_set, ms};
+use super::support::{SeededRng, is_delete, is_extension, is_poll, is_set, ms};
 use crate::fixture::{PROMPTLY, SOON, default_timeouts, prolong, release_with_retry};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{Network, Rule, Stopwatch, pause};
@@ -44,7 +44,7 @@ async fn case_08_release_while_the_extension_is_answered_late() {
     }
     network.clear_logs();
     pause(TTL / 3 * 5);
-    let sent = network.sent(|_| true);
+    let sent = network.sent(|request| !is_poll(request));
     assert!(sent.is_empty(), "a released lock still sends {sent:?}");
     network.assert_no_key("a", Duration::ZERO);
 }
@@ -135,9 +135,7 @@ async fn case_08_two_thousand_releases_race_extensions() {
     assert_no_set_follows_its_delete(&network);
     network.clear_logs();
     pause(ms(1_500));
-    // A handle reads each server's role and looks for a ledger now and then, whatever its locks do.
-    let is_poll = |text: &str| text.starts_with("INFO ") || text.contains("quorumlock:bypassed");
-    let sent = network.sent(|request| !is_poll(&request.text()));
+    let sent = network.sent(|request| !is_poll(request));
     assert!(sent.is_empty(), "still sends {sent:?}");
     assert_eq!(network.total_keys(), 0);
 }

@@ -22,6 +22,11 @@ pub(crate) fn is_set(request: &Request) -> bool {
     request.name() == "SET" && !request.mentions("quorumlock:cause")
 }
 
+/// Whether a request reads the server's role or looks for a ledger, as a handle does every 10 s.
+pub(crate) fn is_poll(request: &Request) -> bool {
+    request.name() == "INFO" || request.mentions("quorumlock:bypassed")
+}
+
 /// Random numbers that are the same in every run (splitmix64).
 pub(crate) struct SeededRng(pub(crate) u64);
 

@@ -184,7 +184,7 @@ async fn a_longest_hold_ends_the_extensions_and_then_the_lock() {
     assert_emptied(&masters).await;
 }
 
-/// Without a watchdog nothing is sent between the acquisition and the release.
+/// Without a watchdog nothing is sent between the acquisition and the expiry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_watchdog_nothing_is_sent() {
     let network = Network::start(3);
@@ -192,9 +192,13 @@ async fn without_a_watchdog_nothing_is_sent() {
     let lock = redlock.lock("a").ttl(ms(300)).without_watchdog();
     let guard = lock.acquire().await.unwrap();
     network.all_were_sent(PROMPTLY, is_set);
+    // Its replies come after the readings that follow the SET have reached every master.
+    redlock.status("a").await.unwrap();
     network.clear_logs();
     guard.lost().await;
-    let sent = network.sent(|_| true);
+
+    // Once its only lock has expired, the handle leaves the roll.
+    let sent = network.sent(|request| request.name() != "UNSUBSCRIBE");
     assert!(sent.is_empty(), "{sent:?}");
     drop(guard);
     network.assert_no_key("a", PROMPTLY);
