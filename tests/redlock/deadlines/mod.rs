@@ -9,3 +9,4 @@ mod silent;
 mod starved;
 mod ties;
 mod waiting;
+mod waiting_load;
