@@ -72,14 +72,15 @@ def test_other_errors_have_no_time_to_retry(memory):
 
 
 def test_a_thousand_tasks_fail_early(redlock):
-    async def main():
-        tasks = (redlock.lock(f"k{n % 10}", wait=WAIT).acquire_async() for n in range(1000))
-        errors = await asyncio.gather(*tasks, return_exceptions=True)
-        assert all(isinstance(error, NoQuorum) and error.retry_after for error in errors)
-        raise errors[0]
+    """They take seconds on a busy host, so the reason shows that none has reached its deadline."""
 
-    with fails_early(NoQuorum):
-        asyncio.run(main())
+    async def main():
+        tasks = (redlock.lock(f"k{n % 10}", wait=15).acquire_async() for n in range(1000))
+        return await asyncio.gather(*tasks, return_exceptions=True)
+
+    for error in asyncio.run(main()):
+        assert isinstance(error, NoQuorum) and "would outlast the wait" in str(error)
+        assert 30 < error.retry_after < 65
 
 
 def test_shop_with_eight_threads_serves_its_other_pages(redlock):
