@@ -9,7 +9,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// The backoff cap while subscribed to releases on a quorum.
 ///
 /// It bounds the delay after a lost notification. Fifty waiting processes then make about twenty
-/// attempts per second, which keeps a master below fifty commands per second including start-up.
+/// attempts per second.
 const LONG_CAP: Duration = Duration::from_secs(5);
 
 /// The maximum jitter for waiters that all wake at the same known moment.
