@@ -315,6 +315,7 @@ def test_closed_client_still_releases(either, urls, session, key):
     assert is_free(either, key)
 
 
+@pytest.mark.timeout(600)
 def test_a_thousand_tasks_lose_no_update(redlock, database, key):
     bank = Bank(database, accounts=10)
 

@@ -457,6 +457,7 @@ def test_flush_in_the_block(bank, db):
     assert bank.total() == 1
 
 
+@pytest.mark.timeout(600)
 def test_a_thousand_tasks_of_many_clients_charge_each_payment_once(fleet, bank, key):
     async def deliver(client, pool, number):
         async with client.transaction(pool, f"{key}{number % 2}", once=number % 500) as tx:
