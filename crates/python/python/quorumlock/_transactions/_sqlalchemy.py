@@ -22,6 +22,8 @@ _watched: dict[object, object] = {}
 
 def watch() -> bool:
     """Returns whether SQLAlchemy is being watched. Cheap once that is so."""
+    if len(_watched) == 2:  # Its dialects and its sessions.
+        return True
     modules: dict[str, Any] = sys.modules
 
     dialect = getattr(modules.get("sqlalchemy"), "Dialect", None)  # From 2.0 on.
