@@ -150,9 +150,9 @@ def test_savepoints(site):
 
         with transaction.atomic():
             fail_in_savepoint(lambda: deposit(None, key))
-            with redlock.lock(["account:" + key], wait=0) as held:
+            with lock():  # Waits for the release, which runs in the background.
                 pass
-            print(held.is_held)
+            print(state())
 
             with transaction.atomic(), lock():
                 fail_in_savepoint(lambda: add_to_balance(key))
@@ -161,7 +161,7 @@ def test_savepoints(site):
             print(state())
         print(state())
     """
-    site(code).finish("False\nheld\nfree\n")
+    site(code).finish("free\nheld\nfree\n")
 
 
 def test_lock_waits_for_the_databases_that_were_written(site):
