@@ -115,7 +115,7 @@ class TransactionRequest:
             _owners.adopt([db])
 
     def _describe(self, held: Held[int]) -> str:
-        """As in Rust. Without the names, its use for another account would pass for a repeat."""
+        """The stored payload, as in Rust. The names refuse the key's use for another account."""
         names = sorted(name for name, *_ in held._guard.fences())
         return "\n".join([*map(barriers._text_of, names), self._payload])
 

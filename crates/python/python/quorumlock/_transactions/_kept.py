@@ -27,7 +27,7 @@ locks: dict[tuple[Hashable, Key], "KeptLock"] = {}
 
 
 class KeptLock(Watch):
-    """Whoever has taken it, by creating it or with `take`, must call `give_back` or `release`."""
+    """After creating it, or after a successful `take`, call `give_back` or `release`."""
 
     is_kept = True
 
