@@ -18,11 +18,12 @@ pub use crate::postgres::front_ends::*;
 #[cfg(feature = "postgres")]
 pub use crate::postgres::listing::{ListedLock, Listing, list_locks};
 pub use crate::quorum::eviction::{Eviction, MemoryPolicy};
+pub use crate::quorum::{JobHistory, Skip};
 pub use crate::telemetry::{categories_warning, samples};
 
-use crate::quorum::Moment;
 use crate::quorum::wait::quarantine::EarlyFailure;
-use std::time::Duration;
+use crate::quorum::{Moment, ServerTime};
+use std::time::{Duration, SystemTime};
 
 /// Makes a handle ignore the ledger. That is for one that takes no locks, or whose locks other code may
 /// release with a bare `DEL`, which would leave their entries.
@@ -94,6 +95,44 @@ pub async fn renew(guard: &crate::any::Guard, watchdog: bool, max_hold: Option<D
         crate::any::Guard::Redlock(guard) => guard.renew(watchdog, max_hold).await,
         #[cfg(feature = "postgres")]
         crate::any::Guard::Postgres(guard) => guard.renew(watchdog, max_hold).await,
+    }
+}
+
+/// Reads what is stored about the job whose period this request has just checked.
+///
+/// # Errors
+/// No quorum has answered.
+///
+/// # Cancel safety
+/// Cancel safe.
+pub async fn job_history(lock: &crate::any::Lock) -> Result<JobHistory, crate::Error> {
+    match lock {
+        crate::any::Lock::Redlock(lock) => lock.job_history().await,
+        #[cfg(feature = "postgres")]
+        crate::any::Lock::Postgres(lock) => lock.job_history().await,
+    }
+}
+
+/// Stores `time` as that job's last start, unless a later one is stored. Pass the `guard` if it is held.
+///
+/// # Errors
+/// No quorum has confirmed it.
+///
+/// # Cancel safety
+/// If the future is dropped, the time may still be stored.
+pub async fn store_job_start(
+    lock: &crate::any::Lock,
+    guard: Option<&crate::any::Guard>,
+    time: SystemTime,
+) -> Result<(), crate::Error> {
+    let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
+    let time = ServerTime::ZERO.plus(since_1970.unwrap_or_default());
+    match (lock, guard) {
+        (crate::any::Lock::Redlock(lock), _) => lock.store_job_start(time).await,
+        #[cfg(feature = "postgres")]
+        (_, Some(crate::any::Guard::Postgres(guard))) => guard.store_job_start(time).await,
+        #[cfg(feature = "postgres")]
+        (crate::any::Lock::Postgres(lock), _) => lock.store_job_start(time).await,
     }
 }
 

@@ -47,7 +47,8 @@ step_servers() {
   local required=("/usr/lib/postgresql/*/bin/initdb=postgresql" /usr/sbin/pgbouncer=pgbouncer make=make pgrep=procps
     /usr/bin/python3=python3 "/usr/lib/python3*/ensurepip/__init__.py=python3-venv")
   local optional=(chromium=chromium promtool=prometheus go=golang-go node=nodejs strace=strace shellcheck=shellcheck jq=jq
-    /usr/sbin/nft=nftables ip=iproute2 bwrap=bubblewrap /usr/lib/python3/dist-packages/redis/__init__.py=python3-redis)
+    faketime=faketime /usr/sbin/nft=nftables ip=iproute2 bwrap=bubblewrap
+    /usr/lib/python3/dist-packages/redis/__init__.py=python3-redis)
 
   # What may fail here shows up as skipped tests.
   .ci/install "${required[@]}" "${optional[@]}" || .ci/install "${required[@]}"

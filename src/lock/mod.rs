@@ -18,6 +18,7 @@ mod engine_tests;
 mod environment;
 mod fence;
 mod job;
+mod job_history;
 mod job_steps;
 mod nesting;
 mod owner;

@@ -65,6 +65,11 @@ pub fn period_record_of(key: &[u8]) -> Key {
     [b"quorumlock:done:", key].concat().into()
 }
 
+/// The key that stores when `run` last started that job. Whatever ACL allows the job's record allows it.
+pub(crate) fn last_start_of(key: &[u8]) -> Key {
+    period_record_of(&[key, b"#last-start"].concat())
+}
+
 /// The lock whose data a repair copies from `stored`, if that is a counter or a period's record.
 pub fn repaired_lock_of(stored: &[u8]) -> Option<&[u8]> {
     let of_counter = stored.strip_prefix(&*counter_of(&[]));

@@ -38,6 +38,8 @@ mod acquire;
 mod admission;
 mod attempt;
 #[cfg(feature = "client")]
+mod boundary;
+#[cfg(feature = "client")]
 mod catch_up;
 mod cleanup;
 #[cfg(feature = "client")]
@@ -107,6 +109,7 @@ pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 // | Restoration    | one lost counter          | its new value, or that tokens may repeat                 |
 // | RivalCheck     | one group                 | whether its primary may have been replaced               |
 // | RttEstimator   | one handle                | how long to wait for a probe                             |
+// | Skip           | one start under `run`     | whether it was probably meant for the next period        |
 // | SlotSearch     | one pass over a semaphore | which slot to try                                        |
 // | SplitRetry*    | one single try            | whether a denial is a split vote, and when to retry      |
 // | WaitBudget*    | one request               | how long roll calls prolong it                           |
@@ -144,6 +147,9 @@ pub use self::{
 
 #[cfg(feature = "client")]
 pub(crate) use admission::{GroupEvidence, Process, TtlEvidence, UPTIME_ERROR};
+#[cfg(feature = "client")]
+#[doc(hidden)]
+pub use boundary::{JobHistory, Skip};
 #[cfg(feature = "client")]
 pub(crate) use catch_up::CatchUp;
 #[cfg(feature = "client")]

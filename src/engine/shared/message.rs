@@ -10,7 +10,9 @@ use crate::master::commands::period::StoredPeriod;
 use crate::master::{Entry, Fault, Holder, Key, KeyState, Keys};
 use crate::quorum::{
     Certainty, Fence, Lease, Members, Moment, PeriodCheck, PeriodReply, PeriodStart, RestartPolicy,
+    ServerTime,
 };
+use redis::Value;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -107,6 +109,8 @@ queries! {
     ReadPeriod = read_period(key: Key) -> Vec<StoredPeriod>;
     /// Deletes the records that were `read`, or else writes them back.
     DeletePeriod = delete_period(key: Key, read: Vec<StoredPeriod>) -> Vec<Answer>;
+    ReadJobHistory = read_job_history(key: Key) -> Vec<Result<Value, Fault>>;
+    StoreJobStart = store_job_start(key: Key, time: ServerTime) -> Vec<Result<Value, Fault>>;
     ConfirmExternal = confirm_external(lock: Arc<LockState>, token: Vec<u8>) -> Confirmation;
     FollowExternal = follow_external(lock: Arc<LockState>) -> Result<(), Fault>;
     /// Whether a lock that has ended without its key would have got that back.

@@ -9,6 +9,7 @@ mod fence_storage;
 mod force;
 mod holder;
 mod inspect;
+mod job_history;
 mod ledger;
 mod maintenance;
 mod period;
@@ -175,6 +176,8 @@ impl Tasks {
             PeriodRound(key, start, check) => period::period_round(&tasks.admission, &key, start, check),
             ReadPeriod(key) => period::read_period(&tasks.engine, &key),
             DeletePeriod(key, read) => period::delete_period(&tasks.admission, &key, read),
+            ReadJobHistory(key) => job_history::read_job_history(&tasks.engine, &key),
+            StoreJobStart(key, time) => job_history::store_job_start(&tasks.engine, &key, time),
             ConfirmExternal(lock, token) => tasks.admission.confirm(lock, token),
             FollowExternal(lock) => tasks.admission.follow(lock),
             UnlistExternal(lock) => tasks.admission.unlist(lock),

@@ -14,6 +14,7 @@ use crate::master::commands::parse::{self, into_result};
 use crate::master::commands::period::{
     FORGOTTEN, StoredPeriod, as_witness, delete_record, forgotten_of, witness_record,
 };
+use crate::master::layout::last_start_of;
 use crate::master::{
     Fault, FaultKind, IfUnrecorded, WITNESS_KEY, ask, period_record, period_record_of,
     stored_record,
@@ -257,6 +258,7 @@ pub(super) async fn delete_period(
             delete,
             placeholder,
             vouch,
+            Some(ask(&[b"DEL", &last_start_of(key)])),
         ];
         Command::Many(commands.into_iter().flatten().collect())
     };

@@ -3,6 +3,7 @@
 //! The row is written on the session that holds the lock. So a holder that has lost its session
 //! cannot write, and the next holder sees every earlier record.
 
+mod history;
 mod lookup;
 mod record;
 mod table;

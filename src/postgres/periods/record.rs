@@ -15,7 +15,7 @@ use crate::postgres::fault::from_postgres;
 use crate::postgres::lock::commit::commit;
 use crate::postgres::lock::state::LockState;
 use crate::postgres::session::Session;
-use crate::quorum::{Loss, MAX_CLOCK_LEAD};
+use crate::quorum::{Loss, MAX_CLOCK_LEAD, ServerTime};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -99,6 +99,14 @@ impl Record {
         committed
             .map(drop)
             .map_err(|fault| self.error(fault, consequence))
+    }
+
+    /// Stores when the job was started.
+    pub(super) async fn store_start(self, time: ServerTime) -> Result<(), Error> {
+        let (session, id) = (&self.state.session, self.state.id);
+        let store = async { table::store_last_start(session, id, time, self.limit()?).await };
+        let stored = store.await;
+        stored.map_err(|fault| self.error(fault, "the time may not be stored"))
     }
 
     /// Deletes the record, and returns the start that it had.

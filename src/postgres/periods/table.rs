@@ -1,5 +1,8 @@
 //! The SQL for the table `quorumlock_jobs.periods`, which has one row for each lock number.
 //!
+//! The time of a job's last start has a second row, with a negative `objsubid`. A column would need an
+//! `ALTER`, which only the table's owner may run.
+//!
 //! No statement contains an application's text. Each call is one transaction, which has ended when it
 //! returns, and sends nothing before its first poll.
 
@@ -20,6 +23,9 @@ pub(super) const TABLE: &str = "quorumlock_jobs.periods";
 /// The first three identify a lock as in `pg_locks`. The name is only for display.
 const COLUMNS: &str = "classid oid, objid oid, objsubid smallint, name text NOT NULL, \
     period_start timestamptz NOT NULL, PRIMARY KEY (classid, objid, objsubid)";
+
+/// The primary key.
+type RowKey = (u32, u32, i16);
 
 /// What a session sees without any right on the table.
 pub(super) struct Survey {
@@ -102,11 +108,42 @@ pub(super) async fn read(
     id: LockId,
     limit: Duration,
 ) -> Result<Option<SystemTime>, Fault> {
+    read_row(session, id.in_pg_locks(), limit).await
+}
+
+/// Reads when the job was last started. The table must exist.
+pub(super) async fn read_last_start(
+    session: &Session,
+    id: LockId,
+    limit: Duration,
+) -> Result<Option<SystemTime>, Fault> {
+    read_row(session, last_start_of(id), limit).await
+}
+
+/// Raises the time of the job's last start. It waits for no standby, since a loss repeats no job.
+pub(super) async fn store_last_start(
+    session: &Session,
+    id: LockId,
+    time: ServerTime,
+    limit: Duration,
+) -> Result<(), Fault> {
+    let sql = format!(
+        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = local; {}",
+        raise(last_start_of(id), "'last start'", time, time)
+    );
+    first_value(session, &sql, limit).await.map(drop)
+}
+
+async fn read_row(
+    session: &Session,
+    row: RowKey,
+    limit: Duration,
+) -> Result<Option<SystemTime>, Fault> {
     // A row that was edited by hand, perhaps to 'infinity', still counts and can be forgotten.
     let start = "least(greatest(period_start, 'epoch'), '9999-12-31 00:00Z')";
     let sql = format!(
         "SELECT (1000 * extract(epoch FROM {start}))::int8 FROM {TABLE} WHERE {}",
-        row_of(id)
+        matches(row)
     );
 
     let Some(millis) = first_value(session, &sql, limit).await? else {
@@ -132,25 +169,32 @@ pub(super) async fn rehearse(
 
 /// The change that records `start`, unless this period or a later one is recorded.
 pub(super) fn upsert(id: LockId, start: PeriodStart) -> String {
-    let (classid, objid, objsubid) = id.in_pg_locks();
-
     // The label of the lock's session is ASCII, so it suits a database of any encoding.
     let name =
         format!("regexp_replace(current_setting('application_name'), '^{LABEL_PREFIX}', '')");
-    counted(&format!(
+    let row = id.in_pg_locks();
+    counted(&raise(row, &name, start.time, start.lowest_record()))
+}
+
+/// The statement that stores `time`, unless the row has `lowest` or a later time.
+fn raise(row: RowKey, name: &str, time: ServerTime, lowest: ServerTime) -> String {
+    let (classid, objid, objsubid) = row;
+    format!(
         "INSERT INTO {TABLE} AS last (classid, objid, objsubid, name, period_start) \
          VALUES ('{classid}', '{objid}', {objsubid}, {name}, {}) \
          ON CONFLICT (classid, objid, objsubid) DO UPDATE \
          SET name = excluded.name, period_start = excluded.period_start \
          WHERE last.period_start < {}",
-        timestamp(start.time),
-        timestamp(start.lowest_record())
-    ))
+        timestamp(time),
+        timestamp(lowest)
+    )
 }
 
-/// The change that deletes the record.
+/// The change that deletes the record, and the job's last start.
 pub(super) fn delete(id: LockId) -> String {
-    counted(&format!("DELETE FROM {TABLE} WHERE {}", row_of(id)))
+    let delete = |row| format!("DELETE FROM {TABLE} WHERE {}", matches(row));
+    let record = counted(&delete(id.in_pg_locks()));
+    format!("{}; {record}", delete(last_start_of(id)))
 }
 
 /// Checks the result of a change. A trigger or a row security policy can skip a row without an error.
@@ -172,8 +216,12 @@ fn counted(statement: &str) -> String {
     )
 }
 
-fn row_of(id: LockId) -> String {
+fn last_start_of(id: LockId) -> RowKey {
     let (classid, objid, objsubid) = id.in_pg_locks();
+    (classid, objid, -objsubid)
+}
+
+fn matches((classid, objid, objsubid): RowKey) -> String {
     format!("classid = '{classid}' AND objid = '{objid}' AND objsubid = {objsubid}")
 }
 

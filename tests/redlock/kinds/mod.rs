@@ -1,5 +1,7 @@
 //! Shared locks, semaphores and periodic jobs. The command's tests run them across processes.
 
+#[cfg(feature = "calendar")]
+mod boundary;
 #[cfg(all(feature = "calendar", feature = "testing"))]
 mod calendar;
 mod hot;

@@ -53,7 +53,8 @@ pub(crate) struct Periodic {
     /// A success on any host counts, and a skipped run exits with 0. PERIOD is hour, day, week, month
     /// (or hourly, daily and so on), or a duration such as 6h. Weeks start on Monday. A start up to 30s
     /// early, or a quarter of the period if that is less, belongs to the next period. A COMMAND that
-    /// fails, crashes or is signalled runs again.
+    /// fails, crashes or is signalled runs again. Without --time-zone or --offset, a start that is
+    /// probably meant for the next period exits with 69.
     #[arg(long, value_name = "PERIOD", conflicts_with_all = ["shared", "permits"], allow_hyphen_values = true, help_heading = PERIODIC)]
     pub(crate) once_per: Option<Schedule>,
     /// Time zone of day, week or month (default: UTC, never the host's)

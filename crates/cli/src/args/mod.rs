@@ -106,7 +106,7 @@ pub(crate) struct Globals {
     /// A failure is {"error": {"kind", "exit", "message", "holder", "retry_after", "masters": [{"index", "address", "answer",
     /// "detail"}]}}. "retry_after" has the whole seconds until a quarantine that refused the request is over, or null. The
     /// kinds are held, unreachable, too_slow, gave_up, lost, bad_input, bad_configuration, not_a_lock and closed (as in the
-    /// library), usage, not_found, not_executable, signal, masters and system. A name or token that is not UTF-8 appears as
+    /// library), usage, ambiguous_start, not_found, not_executable, signal, masters and system. A name or token that is not UTF-8 appears as
     /// "resource_base64" or "token_base64". Masters are counted from 1 in text and from 0 ("index") in JSON. Standard output
     /// of `run` is COMMAND's: there, --json is --report -.
     #[arg(long, global = true)]

@@ -3,7 +3,7 @@
 //! It counts suspended time, as lock validity does. All processes of a host share it, so a deadline
 //! can be sent to the warden as plain nanoseconds.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -59,11 +59,11 @@ impl Instant {
     }
 }
 
-/// Time since the Unix epoch. Used only for comparison with the masters' clocks.
+/// Time since the Unix epoch. It selects a job's period, and is compared with the masters' clocks.
+#[expect(clippy::disallowed_methods, reason = "no deadline depends on it")]
 pub(crate) fn wall() -> Duration {
-    let now = clock_gettime(ClockId::Realtime);
-    let secs = u64::try_from(now.tv_sec).unwrap_or(0);
-    Duration::new(secs, u32::try_from(now.tv_nsec).unwrap_or(0))
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    since.unwrap_or_default()
 }
 
 /// Maximum sleep between clock reads. Tokio's timers stop during suspend, so this bounds how late a

@@ -12,6 +12,7 @@
 )]
 
 mod acquire_release;
+mod boundaries;
 mod causes;
 mod compatibility;
 mod config;

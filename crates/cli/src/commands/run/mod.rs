@@ -2,6 +2,7 @@
 //!
 //! Every path, a signal included, ends in a release (or rollback) and a close.
 
+mod boundary;
 mod caller;
 mod group_signals;
 mod grouping;
@@ -217,7 +218,7 @@ async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure>
         why = cancelled(&mut signals, &mut caller, &waiting) => return Err(why),
     };
     let acquired = tokio::select! {
-        acquired = acquire(&mut plan, &locks, &waiting) => acquired.map_err(Failure::from),
+        acquired = acquire(&mut plan, &locks, &waiting) => acquired,
         why = cancelled(&mut signals, &mut caller, &waiting) => Err(mention_record(why, &plan, &locks)),
     };
     let labelled = plan.args.label.is_some() && acquired.is_ok();
@@ -225,23 +226,14 @@ async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure>
         Ok(Some(guard)) => match plan.fit_to(&guard) {
             Ok(()) => {
                 let began = waiting.began();
-                hold(
-                    &guard,
-                    &locks,
-                    &plan,
-                    settings,
-                    &mut signals,
-                    &caller,
-                    began,
-                )
-                .await
+                hold(&guard, &plan, settings, &mut signals, &caller, began).await
             }
             Err(failure) => Err(failure),
         },
         Ok(None) => {
             let waited = Instant::now().since(waiting.began());
             let report = Report::new(&plan.resource, plan.job, waited);
-            Ok(skipped(report, &locks, &plan, settings).await)
+            Ok(skipped(report, &plan))
         }
         Err(failure) => Err(failure.with_conflict_exit(plan.args.conflict_exit)),
     };
@@ -289,14 +281,21 @@ async fn acquire(
     plan: &mut Plan,
     locks: &Locks,
     waiting: &Waiting,
-) -> Result<Option<Guard>, quorumlock::Error> {
+) -> Result<Option<Guard>, Failure> {
     let lock = plan.lock(locks);
     let Some(job) = &mut plan.job else {
-        return waiting.acquire(lock).await.map(Some);
+        return Ok(Some(waiting.acquire(lock).await?));
     };
-    let check = waiting.perform(lock, async |lock| lock.acquire_if_due(job.period).await);
-    let checked = check.await?;
-    Ok(job.begin(checked))
+    let check = async |lock: Lock| lock.acquire_if_due(job.period).await;
+    let checked = waiting.perform(lock.clone(), check).await?;
+    let guard = job.begin(checked);
+
+    if job.skipped {
+        job.check_skip(&lock, &plan.resource, &plan.args.periodic)
+            .await?;
+    }
+    job.store_start(&lock, guard.as_ref()).await;
+    Ok(guard)
 }
 
 /// Waits for a signal or hangup that cancels the acquisition.
@@ -315,7 +314,6 @@ async fn cancelled(signals: &mut Signals, caller: &mut Caller, waiting: &Waiting
 /// Runs COMMAND while the guard holds, then releases.
 async fn hold(
     guard: &Guard,
-    locks: &Locks,
     plan: &Plan,
     settings: &Settings,
     signals: &mut Signals,
@@ -378,7 +376,7 @@ async fn hold(
         ));
     }
     if job.is_some_and(|job| job.skipped) {
-        return Ok(skipped(report, locks, plan, settings).await);
+        return Ok(skipped(report, plan));
     }
     conclude(report, ending, plan)
 }
@@ -416,7 +414,7 @@ async fn run_command(
     supervise::supervise(guard, plan, environment, signals, caller).await
 }
 
-async fn skipped(mut report: Report, locks: &Locks, plan: &Plan, settings: &Settings) -> Report {
+fn skipped(mut report: Report, plan: &Plan) -> Report {
     (report.exit, report.outcome) = (Exit::Done, Outcome::Skipped);
     if !plan.args.wait.quiet {
         let name = crate::output::names::show(&plan.resource);
@@ -426,7 +424,7 @@ async fn skipped(mut report: Report, locks: &Locks, plan: &Plan, settings: &Sett
         } else {
             "has already run in this period, or a later period is recorded"
         };
-        let start = period::read_record(locks, settings, &plan.resource).await;
+        let start = plan.job.and_then(|job| job.skipped_by);
         let start = start.map_or_else(|| "an unknown time".to_owned(), crate::output::dates::show);
         report.messages.push(format!(
             "skipped: \"{name}\" {what}. The recorded period starts at {start}"

@@ -1,29 +1,32 @@
 //! `run --once-per`: the period of a run, and whether COMMAND is known to have finished it.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use quorumlock::__private::layout::period_record_of;
-use quorumlock::any::{Guard, Locks};
+use quorumlock::__private::{Skip, job_history, store_job_start};
+use quorumlock::any::{Guard, Lock};
 use quorumlock::{Job, Period};
 use serde_json::{Value, json};
 
+use super::boundary;
 use super::supervise::Ending;
 use super::warden::End;
 use crate::args::Periodic;
-use crate::client::direct;
-use crate::client::settings::Settings;
 use crate::output::failure::Failure;
 use crate::output::{dates, render};
+use crate::sys::clock;
 
 /// What one run has learnt about its period.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeriodReport {
     pub(super) period: Period,
+    /// The time that selected the period.
+    started: SystemTime,
     pub(super) at_most_once: bool,
     may_repeat: bool,
     /// The period was recorded before this run.
     pub(super) skipped: bool,
+    /// The start of the period that made it so, if that could be read.
+    pub(super) skipped_by: Option<SystemTime>,
     recorded: bool,
 }
 
@@ -40,16 +43,21 @@ impl PeriodReport {
         if let Some(zone) = &args.time_zone {
             schedule = schedule.time_zone(zone);
         }
-        let period = schedule.offset(args.offset.unwrap_or_default()).current()?;
+        let started = SystemTime::UNIX_EPOCH + clock::wall();
+        let period = schedule
+            .offset(args.offset.unwrap_or_default())
+            .at(started)?;
         Ok(Some(Self {
             period: if args.at_most_once {
                 period.at_most_once()
             } else {
                 period
             },
+            started,
             at_most_once: args.at_most_once,
             may_repeat: false,
             skipped: false,
+            skipped_by: None,
             recorded: false,
         }))
     }
@@ -78,6 +86,42 @@ impl PeriodReport {
                 (self.skipped, self.recorded) = (true, true);
                 released
             }
+        }
+    }
+
+    /// Reads the record behind a skip, and fails if this start is probably meant for the next period.
+    pub(super) async fn check_skip(
+        &mut self,
+        lock: &Lock,
+        resource: &[u8],
+        args: &Periodic,
+    ) -> Result<(), Failure> {
+        let history = job_history(lock).await;
+        self.skipped_by = history.as_ref().ok().and_then(|history| history.period);
+
+        // With either option, the job has stated its calendar.
+        let is_exempt = args.time_zone.is_some() || args.offset.is_some();
+        let skip = Skip {
+            time: self.started,
+            period: self.period.start()..self.period.next_start(),
+        };
+        let (Some(schedule), false, true) = (&args.once_per, is_exempt, skip.is_in_window()) else {
+            return Ok(());
+        };
+
+        let note = "\n  note: the period is recorded, but this start may be meant for the next one";
+        let history = history.map_err(|error| Failure::from(error).adding(note))?;
+        match skip.ambiguous_after(history) {
+            Some(idle) => Err(boundary::failure(resource, schedule, &skip, idle)),
+            None => Ok(()),
+        }
+    }
+
+    /// Stores the time of this start for later [checks](Self::check_skip). A failure stops no job.
+    pub(super) async fn store_start(&self, lock: &Lock, guard: Option<&Guard>) {
+        let held = guard.filter(|_| !self.skipped);
+        if let Err(error) = store_job_start(lock, held, self.started).await {
+            render::complain(&format!("cannot store the time of this start: {error}"));
         }
     }
 
@@ -114,44 +158,4 @@ impl PeriodReport {
             "recorded": self.recorded,
         })
     }
-}
-
-/// How long a skipped run spends on reading the record for its message.
-const LIMIT: Duration = Duration::from_secs(1);
-
-/// The latest start that is recorded for a name, for a message. The library's check says only
-/// whether there is a record.
-pub(super) async fn read_record(
-    locks: &Locks,
-    settings: &Settings,
-    resource: &[u8],
-) -> Option<SystemTime> {
-    match locks {
-        #[cfg(feature = "postgres")]
-        Locks::Postgres(postgres) => {
-            let read = tokio::time::timeout(LIMIT, postgres.last_period(resource));
-            read.await.ok()?.ok()?
-        }
-        _ => read_from_masters(settings, resource).await,
-    }
-}
-
-/// Asks the first quorum that answers, since the library's `status` waits for a hung master.
-async fn read_from_masters(settings: &Settings, resource: &[u8]) -> Option<SystemTime> {
-    /// The year 10000 in Unix milliseconds, which cannot be shown as a date.
-    const TOO_LATE: u64 = 253_402_300_800_000;
-    let key = period_record_of(&[settings.prefix().unwrap_or_default(), resource].concat());
-    let read = async |master: &direct::Entry| {
-        let mut connection = master.locate().await?.connect(LIMIT).await?;
-        connection.query(&[b"GET", &key]).await
-    };
-    let masters = direct::entries(settings).ok()?;
-    let records: Vec<_> = FuturesUnordered::from_iter(masters.iter().map(read))
-        .filter_map(async |reply| reply.ok())
-        .take(masters.len() / 2 + 1)
-        .take_until(tokio::time::sleep(LIMIT))
-        .collect()
-        .await;
-    let start = records.iter().filter_map(direct::number).max()?;
-    (start < TOO_LATE).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(start))
 }
