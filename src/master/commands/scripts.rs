@@ -6,7 +6,8 @@
 //! touch. `counters.rs` explains the counters, floors and notes of fencing, `merge.rs` how calls of
 //! one script share a command, and `ledger.rs` how a lock's script is wrapped on a master that can evict.
 
-use super::compact::Compact;
+#[cfg(feature = "testing")]
+use super::ledger::Action;
 use redis::Cmd;
 #[cfg(feature = "testing")]
 use std::sync::LazyLock;
@@ -17,11 +18,13 @@ macro_rules! text_of {
         include_str!(concat!("lua/", $file, ".lua"))
     };
     ($file:literal compact) => {{
+        use $crate::master::commands::compact::Compact;
         const SOURCE: &str = text_of!($file);
         const COMPACT: &Compact<{ SOURCE.len() }> = &Compact::new(SOURCE);
         const { COMPACT.as_str() }
     }};
 }
+pub(super) use text_of;
 
 macro_rules! scripts {
     ($($(#[$doc:meta])* $name:ident = $file:literal $($form:ident)?,)*) => {
@@ -153,7 +156,8 @@ scripts! {
 #[derive(Clone, Copy)]
 pub(crate) struct Form {
     pub(crate) is_batch: bool,
-    pub(crate) keeps_ledger: bool,
+    /// What it does in the ledger, if it keeps one.
+    pub(crate) action: Option<Action>,
 }
 
 impl Script {
@@ -163,13 +167,9 @@ impl Script {
         static TEXTS: LazyLock<Vec<(String, Script, Form)>> = LazyLock::new(|| {
             let mut texts = Vec::new();
             for script in Script::ALL.iter().copied() {
-                for (text, keeps_ledger) in
-                    [(script.text(), false), (super::ledger::wrap(script), true)]
-                {
-                    let form = |is_batch| Form {
-                        is_batch,
-                        keeps_ledger,
-                    };
+                let wrapped = Action::ALL.map(|it| (super::ledger::wrap(script, it), Some(it)));
+                for (text, action) in [(script.text(), None)].into_iter().chain(wrapped) {
+                    let form = |is_batch| Form { is_batch, action };
                     texts.push((text.to_owned(), script, form(false)));
                     texts.push((super::merge::wrap(text), script, form(true)));
                 }

@@ -176,10 +176,10 @@ fn eval(
     let mut run_one = |call: &Call<'_>| {
         let mut run =
             |store: &mut Store, call: &Call<'_>| run(store, script, call, now, &mut published);
-        if !form.keeps_ledger {
+        let Some(action) = form.action else {
             return run(store, call);
-        }
-        let (reply, freed) = ledger::record(store, call, now, run)?;
+        };
+        let (reply, freed) = ledger::record(store, call, action, now, run)?;
         published.extend(freed.into_iter().map(|key| (key, call.token().to_vec())));
         Ok(reply)
     };

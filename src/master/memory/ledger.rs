@@ -2,7 +2,7 @@
 
 use super::scripts::{Call, one_based};
 use super::store::{Answer, ErrorReply, Store, number_of};
-use crate::master::commands::ledger::{BYPASSED, ENDED, SINCE, entries};
+use crate::master::commands::ledger::{Action, BYPASSED, ENDED, SINCE, entries};
 use crate::quorum::{ServerTime, Token};
 use redis::Value;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use std::time::Duration;
 pub(super) fn record(
     store: &mut Store,
     call: &Call<'_>,
+    action: Action,
     now: ServerTime,
     script: impl FnOnce(&mut Store, &Call<'_>) -> Answer,
 ) -> Result<(Value, Vec<Vec<u8>>), ErrorReply> {
-    let ([keys @ .., ledger], [args @ .., count, action]) = (call.keys, call.args) else {
+    let ([keys @ .., ledger], [args @ .., count]) = (call.keys, call.args) else {
         return Err(ErrorReply::new("ERR too few arguments"));
     };
     let call = Call { keys, args };
@@ -23,7 +24,7 @@ pub(super) fn record(
     let token = name_of(call.token());
     let is_shared = |token: &str| Token::from_text(token).is_shared();
 
-    for (index, key) in locks.iter().enumerate().filter(|_| action == b"take") {
+    for (index, key) in locks.iter().enumerate().filter(|_| action == Action::Take) {
         let denies = |(other, deadline): &(String, ServerTime)| {
             *other != token && *deadline > now && !(is_shared(other) && is_shared(&token))
         };
@@ -34,16 +35,16 @@ pub(super) fn record(
     }
 
     let reply = script(store, &call)?;
-    let changes_nothing = match (action.as_slice(), &reply) {
-        (b"take", Value::Int(1..)) => locks.len() > 1,
-        (b"take", reply) => *reply == Value::Nil,
-        (b"keep", reply) => *reply != Value::Int(1),
+    let changes_nothing = match (action, &reply) {
+        (Action::Take, Value::Int(1..)) => locks.len() > 1,
+        (Action::Take, reply) => *reply == Value::Nil,
+        (Action::Keep, reply) => *reply != Value::Int(1),
         _ => false,
     };
 
     let mut freed = Vec::new();
     for key in locks.iter().filter(|_| !changes_nothing) {
-        if action == b"drop" && has_namesake(store, key, call.token()) {
+        if action == Action::Drop && has_namesake(store, key, call.token()) {
             continue;
         }
 
@@ -51,12 +52,12 @@ pub(super) fn record(
         let own = holders.iter().position(|(other, _)| *other == token);
         let old = own.map(|index| holders.remove(index).1);
 
-        if action != b"drop" {
+        if action != Action::Drop {
             let deadline = now.plus(Duration::from_millis(call.ttl_ms()?));
             let entry = (token.clone(), old.unwrap_or(deadline).max(deadline));
             match is_shared(&token) {
                 true => holders.push(entry),
-                false if action == b"take" => holders = vec![entry],
+                false if action == Action::Take => holders = vec![entry],
                 false => holders.insert(0, entry),
             }
         } else if old.is_some() && reply == Value::Int(0) {

@@ -105,14 +105,18 @@ pub(super) fn run(
 
 /// Runs each call of a batch; see `master/commands/merge.rs`.
 pub(super) fn run_batch(batch: &Call<'_>, mut run: impl FnMut(&Call<'_>) -> Answer) -> Answer {
-    let count = number_of(batch.args.last().map(Vec::as_slice).unwrap_or_default())?;
-    let count = usize::try_from(count).unwrap_or(0);
+    let [args @ .., own_keys, own_args, count] = batch.args else {
+        return Err(ErrorReply::new("ERR too few arguments"));
+    };
+    let size = |text: &[u8]| number_of(text).map(|it| usize::try_from(it).unwrap_or(0));
+    let (own_keys, own_args, count) = (size(own_keys)?, size(own_args)?, size(count)?);
+
     let result = |index: usize| {
-        let keys = batch.keys.len() / count;
-        let args = (batch.args.len() - 1) / count;
+        let of_call =
+            |all: &[Vec<u8>], own| [&all[index * own..][..own], &all[count * own..]].concat();
         let call = Call {
-            keys: &batch.keys[index * keys..][..keys],
-            args: &batch.args[index * args..][..args],
+            keys: &of_call(batch.keys, own_keys),
+            args: &of_call(args, own_args),
         };
         run(&call).unwrap_or_else(ErrorReply::into_value)
     };

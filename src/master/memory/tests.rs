@@ -10,7 +10,7 @@ use super::super::{
     DeleteCommand, Endpoint, Key, Keys, Listed, NotifyMode, Primitive, Push, Script, ServerReport,
     Subscriber, ask, period_record, primitive_for, raise, restore, spread,
 };
-use super::{Answer, Memory, wire};
+use super::{Answer, Memory, answer, wire};
 use crate::master::commands::counters::{Floored, Floors, acquire_floored, move_into_floors};
 use crate::master::{IfUnrecorded, merge};
 use crate::quorum::{Fence, Kind, Moment, Readers, ServerTime, Token};
@@ -188,6 +188,23 @@ fn ask_server(wire: &mut Wire, words: &[Vec<u8>]) -> Reply {
         Err(CommandError::Server(text)) => Reply::Error(text),
         Err(error) => panic!("{error}"),
     }
+}
+
+fn connect(server: &Server) -> Wire {
+    Wire::connect(server.address(), Duration::from_secs(10)).unwrap()
+}
+
+/// The channels and payloads of the messages that a subscriber has received since the last call.
+fn received(subscriber: &mut Wire, publisher: &mut Wire) -> Vec<answer::Message> {
+    publisher.call(&["PUBLISH", "end", ""]).unwrap();
+    let next = || {
+        let Reply::Array(parts) = subscriber.receive().unwrap() else {
+            panic!("not a message");
+        };
+        let [name, text] = [2, 3].map(|index| parts[index].as_bytes().unwrap().to_vec());
+        (name != b"end").then_some((name, text))
+    };
+    std::iter::from_fn(next).collect()
 }
 
 fn call(memory: &Memory, words: &[Vec<u8>]) -> Reply {

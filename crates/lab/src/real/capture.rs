@@ -87,20 +87,20 @@ fn unbatch(exchange: Exchange) -> Vec<Exchange> {
     let words = &exchange.request.args;
     let number = |word: Option<&Vec<u8>>| str::from_utf8(word?).ok()?.parse::<usize>().ok();
     let is_batch = exchange.request.mentions("pcall(resume)");
-    let (true, Some(keys), Some(count @ 1..)) =
-        (is_batch, number(words.get(2)), number(words.last()))
+    let from_end = |places| number(words.iter().nth_back(places));
+    let (true, Some(keys), Some(own), Some(count @ 1..)) =
+        (is_batch, number(words.get(2)), from_end(1), from_end(0))
     else {
         return vec![exchange];
     };
-    // EVAL script numkeys key… arg… count. Each copy drops the arguments of the earlier calls, so
-    // that `decode` finds its own first.
-    let per_call = (words.len() - keys - 4) / count;
+
+    // EVAL script numkeys key… each call's own arguments, then the common ones. Each copy drops
+    // those of the other calls, so that `decode` finds its own.
+    let first = 3 + keys;
     let single = |index: usize| {
         let mut single = exchange.clone();
-        single
-            .request
-            .args
-            .drain(3 + keys..3 + keys + index * per_call);
+        let own_arguments = words[first + index * own..][..own].to_vec();
+        (single.request.args).splice(first..first + count * own, own_arguments);
         if let Some(answer) = &mut single.answer
             && let Reply::Array(replies) = &answer.reply
         {
@@ -258,16 +258,15 @@ mod tests {
     #[test]
     fn a_batch_counts_for_each_token() {
         let script = "redis.call('PEXPIRE',KEYS[1],ARGV[2]) pcall(resume)";
-        let request = request(&[
-            "EVAL", script, "2", "k", "k", "one", "900", "two", "900", "2",
-        ]);
+        let request = request(&["EVAL", script, "1", "k", "one", "two", "900", "0", "1", "2"]);
         let tokens = unbatch(Exchange {
             request,
             answer: None,
         })
         .into_iter()
-        .map(|single| decode(&single.request).unwrap().token.unwrap());
-        assert!(tokens.eq(["one", "two"]));
+        .map(|single| decode(&single.request).unwrap())
+        .map(|call| (call.token.unwrap(), call.ttl.unwrap().as_millis()));
+        assert!(tokens.eq([("one".to_owned(), 900), ("two".to_owned(), 900)]));
     }
 
     #[test]
