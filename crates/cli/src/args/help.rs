@@ -413,7 +413,8 @@ or failover needs no admission.
 
 Admit the masters of a new deployment together, and before their first use.
 Otherwise they count as emptied: fencing tokens start at the clock, and
---at-most-once jobs are refused for the current period.
+--at-most-once jobs are refused for the current period. A later admission does
+not end that, and warns of it; see `forget`.
 
 With --json: {\"masters\": [{index, address, answer, detail}]}.";
 

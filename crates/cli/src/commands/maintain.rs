@@ -1,23 +1,26 @@
 //! The `masters` subcommands that change the configured masters.
 
 use quorumlock::__private::repair_masters;
+use quorumlock::quorum::quorum_of;
 use quorumlock::{Answer as Reply, FaultKind, MasterAnswer, Membership, Redlock, Restarts};
 use serde_json::json;
 
 use crate::args::Maintenance;
 use crate::client::session;
 use crate::client::settings::Settings;
-use crate::output::durations;
+use crate::commands::lost_periods::lost_before;
 use crate::output::failure::{Failure, master};
 use crate::output::render::{self, Answer};
 use crate::output::sanitize::redact;
+use crate::output::{dates, durations};
+use crate::sys::clock;
 use crate::sys::exit::Exit;
 
 const UNCONFIRMED: &str = "this cannot be undone, and a fenced client that cannot read the floors, as without \
     the permission ~quorumlock:floor:*, would repeat tokens afterwards; confirm with --no-old-clients that none remains";
 
 pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Result<Exit, Failure> {
-    let work = async |redlock: &Redlock| perform(redlock, action).await;
+    let work = async |redlock: &Redlock| perform(redlock, settings, action).await;
     // The restart policy to connect with. Only for a repair may connecting admit masters.
     let restarts = match action {
         Maintenance::BoundFences {
@@ -33,11 +36,17 @@ pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Resul
     session::run_on(builder, settings, restarts, None, work).await
 }
 
-async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Failure> {
+async fn perform(
+    redlock: &Redlock,
+    settings: &Settings,
+    action: &Maintenance,
+) -> Result<Answer, Failure> {
     let (answers, done) = match action {
         Maintenance::Admit { place } => {
             let indices: Vec<usize> = place.iter().map(|place| usize::from(*place) - 1).collect();
-            (redlock.admit_masters(&indices).await?, "admitted")
+            let answers = redlock.admit_masters(&indices).await?;
+            warn_of_lost_periods(redlock, settings.restarts()).await?;
+            (answers, "admitted")
         }
         Maintenance::Repair { accept_loss } => (repair(redlock, *accept_loss).await?, "done"),
         Maintenance::SetMaxTtl { ttl } => (redlock.set_max_ttl(*ttl).await?, "updated"),
@@ -52,6 +61,24 @@ async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Fail
         json: Some(json!({"masters": answers.iter().map(master).collect::<Vec<_>>()})),
         ..Answer::only(Exit::Done)
     })
+}
+
+/// Says so if clients with the policy `restarts` refuse at-most-once jobs even after an admission.
+async fn warn_of_lost_periods(redlock: &Redlock, restarts: Restarts) -> Result<(), Failure> {
+    let diagnoses = redlock.diagnose(restarts).await?;
+    let reached = diagnoses
+        .iter()
+        .filter(|diagnosis| diagnosis.membership != Membership::Unknown);
+
+    if let Some(start) = lost_before(reached, quorum_of(diagnoses.len()), clock::wall()) {
+        render::warn(&format!(
+            "admitting has not changed that the records of periods that start before {} may be lost. \
+             In such a period, an --at-most-once job without a record is still refused\n  \
+             hint: if a refused job has not run in this period, `quorumlock forget JOB` lets it run",
+            dates::show(start)
+        ));
+    }
+    Ok(())
 }
 
 /// Says which quarantines a repair is about to wait for.

@@ -9,6 +9,7 @@ pub(crate) mod forget;
 #[cfg(feature = "postgres")]
 pub(crate) mod holders;
 pub(crate) mod label;
+mod lost_periods;
 pub(crate) mod maintain;
 pub(crate) mod masters;
 pub(crate) mod raise_fence;

@@ -4,8 +4,9 @@
 use quorumlock_masters::{Fleet, Server};
 use serde_json::Value;
 
-use super::{Shell, restart_empty, restart_gracefully, tell};
+use super::{Outcome, Shell, restart_empty, restart_gracefully, tell};
 use crate::published::rights::{create_user, published};
+use crate::support::undeclared;
 
 /// A shell in which no quarantine ends by itself.
 fn patient(urls: Vec<String>) -> Shell {
@@ -99,6 +100,51 @@ fn a_new_deployment_is_admitted_at_once_so_that_tokens_start_at_one() {
 
         assert_eq!(shell.token("a"), (1, false));
     }
+}
+
+#[test]
+fn an_admission_after_the_first_client_names_forget_for_the_jobs_that_stay_refused() {
+    for count in [1, 3] {
+        let fleet = undeclared(count);
+        let shell = Shell::new(fleet.urls());
+        assert_eq!(shell.job("a"), Outcome::Refused);
+
+        for line in ["masters admit", "masters admit 1 --json"] {
+            let said = shell.run(line);
+            for text in ["is still refused", "`quorumlock forget JOB`"] {
+                assert!(said.expect(0).err.contains(text), "{said:?}");
+            }
+        }
+        assert_eq!(shell.job("a"), Outcome::Refused);
+
+        shell.run("forget a").expect(0);
+        assert_eq!(shell.job("a"), Outcome::Ran);
+    }
+}
+
+#[test]
+fn an_admission_names_forget_only_if_jobs_are_refused() {
+    let check = |shell: &Shell, job: &str, outcome: Outcome| {
+        let said = shell.run("masters admit");
+        let is_named = said.expect(0).err.contains("forget");
+        assert_eq!(is_named, outcome == Outcome::Refused, "{job}: {said:?}");
+        assert_eq!(shell.job(job), outcome, "{job}");
+    };
+
+    let fleet = undeclared(3);
+    let shell = patient(fleet.urls());
+    check(&shell, "new", Outcome::Ran);
+    restart_empty(&fleet[..1]);
+    check(&shell, "minority-lost", Outcome::Ran);
+    restart_empty(&fleet[..2]);
+    check(&shell, "majority-lost", Outcome::Refused);
+    check(&shell.with("RESTARTS", "off"), "unchecked", Outcome::Ran);
+
+    // For a group that is the only master, the operator also vouches for the records.
+    let fleet = undeclared(1);
+    let shell = patient(vec![format!("{}?replicas=0", fleet[0].url())]);
+    shell.run("run first -n -- true");
+    check(&shell, "group", Outcome::Ran);
 }
 
 #[test]

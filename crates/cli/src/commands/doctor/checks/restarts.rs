@@ -2,7 +2,7 @@
 //!
 //! A master is "unwatched" if clients can miss its restarts or failovers, and let it vote regardless.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use quorumlock::__private::{LEDGER_ACL, Reason};
 use quorumlock::{Diagnosis, Fault, FaultKind, Membership, QuarantineCause, Restarts};
@@ -10,6 +10,7 @@ use quorumlock::{Diagnosis, Fault, FaultKind, Membership, QuarantineCause, Resta
 use crate::commands::doctor::findings::{Finding, group_equal, named, on, unreported};
 use crate::commands::doctor::pause::with_way_out;
 use crate::commands::doctor::readings::{Deployment, Info};
+use crate::commands::lost_periods::lost_before;
 use crate::output::dates;
 use crate::output::durations::{show, show_briefly};
 use crate::output::sanitize::redact;
@@ -255,15 +256,8 @@ pub(super) fn failover(deployment: &Deployment) -> Vec<Finding> {
 
 /// Says so if at-most-once jobs of a period that may still be running are refused.
 pub(super) fn periods(deployment: &Deployment) -> Vec<Finding> {
-    const LONGEST_MONTH: Duration = Duration::from_secs(31 * 24 * 3_600);
-    let mut from = Vec::from_iter(
-        deployment
-            .reached()
-            .map(|(_, it)| it.diagnosis.periods_from),
-    );
-    from.sort_unstable();
-    let recent = UNIX_EPOCH + clock::wall().saturating_sub(LONGEST_MONTH);
-    let from = from.get(deployment.quorum() - 1).copied().flatten();
+    let reached = deployment.reached().map(|(_, it)| &it.diagnosis);
+    let from = lost_before(reached, deployment.quorum(), clock::wall());
     let finding = |from| {
         let what = format!(
             "The records of periods that start before {} may be lost.",
@@ -274,7 +268,7 @@ pub(super) fn periods(deployment: &Deployment) -> Vec<Finding> {
             "For each such job that has not run in its current period, `quorumlock forget JOB`.",
         )
     };
-    Vec::from_iter(from.filter(|from| *from > recent).map(finding))
+    Vec::from_iter(from.map(finding))
 }
 
 /// The server's uptime.
