@@ -345,6 +345,34 @@ fn term_in_a_shared_group_reaches_new_workers_and_spares_the_cleanup() {
     }
 }
 
+/// The kernel sends HUP to a group that is orphaned while a member is stopped. Whether a STOP
+/// coincides with that is a race, so this looks for the STOP itself.
+#[test]
+#[ignore = "needs strace"]
+fn a_job_in_a_shared_group_is_not_stopped_once_run_is_killed() {
+    for inner in ["", "$Q run inner --"] {
+        let mut session = Session::start();
+        let job_output = JobOutput::new(session.folder.path(), "out");
+        session.write("caller", r#"echo $$ >pid; exec "$@""#);
+        // It lasts until KILL, so that every warden has the time to signal it.
+        session.write(
+            "job",
+            "trap 'echo HUP' HUP; trap '' TERM; kill -KILL $(<pid); while :; do sleep 0.05; done",
+        );
+        let strace = "strace -DDfqqo log -e trace=kill,pidfd_send_signal";
+
+        // Its output is a named pipe, so the job shares the group.
+        let line = format!("./caller {strace} $Q run k --grace 2s -- {inner} ./job >out");
+        session.enter(&line, "");
+        let shown = job_output.ended(WAIT_LIMIT);
+
+        let log = std::fs::read_to_string(session.folder.path().join("log")).unwrap();
+        assert!(log.contains("SIGTERM"), "{line}: {log}");
+        assert!(!log.contains("SIGSTOP"), "{line}: {log}");
+        assert!(shown.is_empty(), "{line}: {shown:?}");
+    }
+}
+
 /// strace delays the warden after it has found COMMAND, which starts an orphan meanwhile.
 #[test]
 #[ignore = "needs strace"]

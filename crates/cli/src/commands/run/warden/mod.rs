@@ -38,9 +38,11 @@ mod wire;
 use std::ffi::OsString;
 use std::time::Duration;
 
+use procfs_core::process::StatFlags;
 use rustix::process::{Pid, Signal};
 
 use crate::sys::exit::Exit;
+use crate::sys::process::stat;
 
 pub(crate) use handle::{Handle, Report};
 pub(crate) use signal_listener::{Sender, SignalListener, relay_typed};
@@ -129,6 +131,18 @@ pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<Exit> {
 pub(crate) fn is_warden(pid: Pid) -> bool {
     descendants::Process::read(pid.as_raw_nonzero().get())
         .is_some_and(|it| it.name.as_bytes() == NAME.to_bytes())
+}
+
+/// Whether a process is a warden whose `quorumlock run` is dead or dying (Linux only).
+fn is_abandoned_warden(pid: Pid) -> bool {
+    let owner_lives = || {
+        let line = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).ok()?;
+        let owner = line.split(|byte| *byte == 0).nth(2)?;
+        let parent = stat(Pid::from_raw(stat(pid)?.ppid)?)?;
+        let is_exiting = parent.flags & StatFlags::PF_EXITING.bits() != 0;
+        Some(owner == parent.pid.to_string().as_bytes() && !is_exiting)
+    };
+    is_warden(pid) && owner_lives() != Some(true)
 }
 
 /// The signal of that number, if the platform has a name for it.

@@ -15,10 +15,10 @@ use rustix::process::{
 use super::signal_listener::SignalListener;
 use super::tree::{self, ProcessTree};
 use super::wire::{self, Message, Wire};
-use super::{KILL_MARGIN, NAME, Options, Program, launcher, signal};
+use super::{KILL_MARGIN, NAME, Options, Program, is_abandoned_warden, launcher, signal};
 use crate::sys::clock::{self, Instant};
 use crate::sys::exit::Exit;
-use crate::sys::process::group_of;
+use crate::sys::process::{ancestors, group_of};
 use crate::sys::signals::{ENDING, Signals, is_ending};
 
 /// Initial and maximum backoff for repeating KILL, which can miss a process that is being forked.
@@ -310,13 +310,25 @@ impl Warden {
     fn handle_signal(&mut self, number: i32) {
         self.handle_messages(Vec::new());
 
-        let owner_lives =
-            getppid().is_some_and(|parent| parent.as_raw_nonzero().get() == self.owner);
-        if !owner_lives {
+        if !self.owner_lives() {
             self.end(Reason::DeadlineReached);
         } else if is_ending(number) {
             self.forward(number);
         }
+    }
+
+    /// A dying process closes its socket before its children get another parent.
+    fn owner_lives(&self) -> bool {
+        self.connected
+            && getppid().is_some_and(|parent| parent.as_raw_nonzero().get() == self.owner)
+    }
+
+    /// Whether COMMAND's processes are stopped while they get a terminating signal.
+    ///
+    /// A group of their own needs no such help. A shared one may be orphaned once this or an enclosing
+    /// `run` is dead, and if a member is stopped at that moment, the kernel sends HUP to all of them.
+    fn stops_to_signal(&self) -> bool {
+        self.shares_group() && self.owner_lives() && !ancestors().any(is_abandoned_warden)
     }
 
     /// Signals COMMAND's group. With `--signal-child`, only suspending and resuming go beyond COMMAND.
@@ -334,7 +346,7 @@ impl Warden {
         if !self.signal_child || [Signal::TSTP, Signal::CONT].contains(&signal) {
             self.signal_own_group(signal);
             let is_shared = |group| group == self.first_group;
-            if self.shares_group() && is_ending(number) {
+            if self.stops_to_signal() && is_ending(number) {
                 // The lock may be lost meanwhile, so the wait must be short beside the grace period.
                 let fork_timeout = self.grace / 4;
                 self.tree()
@@ -379,7 +391,7 @@ impl Warden {
             tree.signal_group(signal);
         }
         let is_outside = |group| tree.group.is_none() || group != tree.group;
-        if self.shares_group() {
+        if self.stops_to_signal() {
             // Waiting for a slow fork would use up the job's grace period, and KILL finds the child anyway.
             tree.signal_atomically(&signals, Duration::ZERO, is_outside);
         } else {
