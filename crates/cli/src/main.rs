@@ -36,6 +36,7 @@ fn main() -> ExitCode {
     if let Some(exit) = hidden {
         return exit.into();
     }
+    args::hide_passwords(&arguments);
     let exit = match Cli::read(&arguments) {
         Ok(cli) => dispatch(cli),
         Err(error) => usage::report(&error, &arguments),

@@ -9,6 +9,7 @@ mod headings;
 mod help;
 mod kinds;
 mod parse;
+mod passwords;
 #[cfg(feature = "study")]
 pub(crate) mod study;
 
@@ -22,6 +23,7 @@ use quorumlock::__private::settings::parse_restarts;
 use quorumlock::Restarts;
 
 pub(crate) use self::kinds::{Periodic, Sharing};
+pub(crate) use self::passwords::hide_passwords;
 use crate::output::durations;
 
 // Headings of options in the help.
@@ -51,8 +53,8 @@ pub(crate) struct Globals {
     /// The masters, separated by commas, semicolons or spaces [variable: QUORUMLOCK_MASTERS]
     ///
     /// `redis://`, `rediss://` (TLS), `valkey://` or `unix://` URLs, HOST:PORT, or one `postgres://` URL, for `run`,
-    /// `status` and `forget`. An empty entry is refused. Prefer the variable or --masters-file for URLs with passwords: a
-    /// command line can be read by others on the host.
+    /// `status` and `forget`. An empty entry is refused. Prefer the variable or --masters-file for URLs with passwords:
+    /// others on the host can read a command line, which is masked only on Linux, just after the start.
     ///
     /// A primary with R replicas is one master: `redis://HOST:PORT?replicas=R`,
     /// `redis+sentinel://HOST:PORT,HOST:PORT/NAME?replicas=R` or `redis+cluster://HOST:PORT,HOST:PORT?replicas=R`.

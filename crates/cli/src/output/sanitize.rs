@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
 use serde_json::{Serializer, Value};
@@ -129,11 +130,14 @@ pub(crate) fn mask_refused(value: &str) -> String {
     }
 }
 
-/// Where the value of the first `pass=` or `password=` begins. libpq allows spaces before the `=`.
+/// Where the value of the first `pass=` or `password=` begins. libpq allows spaces before the `=`, and a
+/// URL can percent-encode the name.
 fn password_start(text: &str) -> Option<usize> {
-    let lowercase = text.to_ascii_lowercase();
-    lowercase.match_indices('=').find_map(|(at, _)| {
-        let name = lowercase[..at].trim_end();
+    text.match_indices('=').find_map(|(at, _)| {
+        let name = text[..at].rsplit('=').next()?.trim_end();
+        let name = percent_decode_str(name)
+            .decode_utf8_lossy()
+            .to_ascii_lowercase();
         (name.ends_with("pass") || name.ends_with("password")).then_some(at + 1)
     })
 }

@@ -1,5 +1,8 @@
 //! This process and its relatives: starting this binary again, reaping, and reading /proc.
 
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::process::Command;
 
 use procfs_core::FromRead;
@@ -52,6 +55,31 @@ pub(crate) fn ids_in(folder: impl AsRef<std::path::Path>) -> impl Iterator<Item 
     entries
         .map_while(Result::ok)
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// Replaces the end of the command line that `ps` shows, and that `std::env::args` returns. Both values
+/// are arguments separated by NUL, and must have the same length.
+///
+/// Linux reads the command line from the process's memory, which /proc can write without unsafe code.
+pub(crate) fn overwrite_arguments(old: &[u8], new: &[u8]) -> io::Result<()> {
+    // The start is no guide: a dynamic loader that was run by name has its own arguments there.
+    let stat = Stat::from_file("/proc/self/stat").map_err(io::Error::other)?;
+    let with_nul = old.len() as u64 + 1;
+    let start = stat.arg_end.and_then(|end| end.checked_sub(with_nul));
+    let start = start.ok_or(io::ErrorKind::Unsupported)?;
+
+    // An emulator may report another address, and no other memory may be written.
+    let memory = File::options()
+        .read(true)
+        .write(true)
+        .open("/proc/self/mem")?;
+    let mut found = vec![0; new.len()];
+    memory.read_exact_at(&mut found, start)?;
+    if found != old {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+
+    memory.write_all_at(new, start)
 }
 
 /// A command that runs this executable, even if its file was replaced or deleted.

@@ -39,6 +39,7 @@ mod postgres_env;
 mod postgres_list;
 mod postgres_periods;
 mod process_groups;
+mod process_list;
 mod processes;
 mod published;
 mod recovery;
