@@ -52,6 +52,11 @@ ROWS = [
     Row("64 tasks", 64, asyncio.new_event_loop, 1.6),
     Row("64 tasks on uvloop", 64, uvloop.new_event_loop, 1.6),
 ]
+EVICTING_ROWS = [
+    Row("1 thread, volatile-lru", 1, None, 0.4),
+    Row("16 threads, volatile-lru", 16, None, 1.1),
+    Row("64 tasks, volatile-lru", 64, asyncio.new_event_loop, 1.4),
+]
 
 
 def count_on_threads(locks: Locks, names: list[str], end: float) -> int:
@@ -127,12 +132,18 @@ def with_metrics(folder: Path) -> Builds:
     return packages
 
 
+def compare(rows: list[Row], url: str, builds: Builds, metered: Builds, report: Report) -> None:
+    for row in rows:
+        rounds = measure(row, url, builds | metered)
+        ratios = {build: rounds.compare(build, REDIS_PY) for build in builds}
+        for library in metered:
+            rounds.compare(library, OURS)
+        report.at_least(f"{row.title}, to {REDIS_PY}", ratios[OURS], row.limit)
+
+
 def run(builds: Builds, report: Report) -> None:
     with servers.master() as server, tempfile.TemporaryDirectory() as folder:
-        metered = with_metrics(Path(folder))
-        for row in ROWS:
-            rounds = measure(row, server.url, builds | metered)
-            ratios = {build: rounds.compare(build, REDIS_PY) for build in builds}
-            for library in metered:
-                rounds.compare(library, OURS)
-            report.at_least(f"{row.title}, to {REDIS_PY}", ratios[OURS], row.limit)
+        compare(ROWS, server.url, builds, with_metrics(Path(folder)), report)
+
+    with servers.master("--maxmemory", "256mb", "--maxmemory-policy", "volatile-lru") as server:
+        compare(EVICTING_ROWS, server.url, builds, {}, report)

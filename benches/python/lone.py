@@ -35,6 +35,7 @@ class Clients(NamedTuple):
     compat: Callable[..., Any]
     # On a server that is declared new, and can evict.
     listed_compat: Callable[..., Any]
+    payment: Locks
 
 
 class Row(NamedTuple):
@@ -69,14 +70,35 @@ ROWS = [
     Row(
         "periodic job",
         lambda c, name: c.periodic.lock(one_off(name), ttl=TTL, once_per=1),
-        "redis-py",
-        0.15,
+        "redis-py with GET and SET",
+        0.3,
     ),
     Row("compat", lambda c, name: c.compat(name, timeout=TTL), "redis-py", 0.5),
     Row("compat, no timeout", lambda c, name: c.compat(name), "redis-py, no timeout", 0.25),
     Row("compat, listed", lambda c, name: c.listed_compat(name, timeout=TTL), "redis-py", 0.25),
     Row("PostgreSQL", lambda c, name: c.postgres.lock(name), "psycopg", 0.3),
+    Row("payment", lambda c, name: c.payment(name), "redis-py with an INSERT", 0.3),
 ]
+
+
+def payments(package: ModuleType, redlock: Any, db: psycopg.Connection) -> Locks:
+    """Each build has its own server, so its fencing tokens need their own namespace."""
+    barriers = importlib.import_module(f"{package.__name__}.barriers")
+    barriers.install(db)
+    namespace = package.__name__
+
+    @contextlib.contextmanager
+    def step_by_step(name: str) -> Iterator[None]:
+        with redlock.lock(name, ttl=TTL, fenced=True) as held, db.transaction():
+            barriers.fence(db, held, namespace=namespace)
+            barriers.once(db, one_off("key"), "body")
+            yield
+
+    def in_one_call(name: str) -> Any:
+        key = one_off("key")
+        return redlock.transaction(db, name, once=key, payload="body", ttl=TTL, namespace=namespace)
+
+    return in_one_call if hasattr(redlock, "transaction") else step_by_step
 
 
 def clients_of(package: ModuleType, postgres: str, stack: ExitStack) -> Clients:
@@ -85,12 +107,15 @@ def clients_of(package: ModuleType, postgres: str, stack: ExitStack) -> Clients:
     cache = servers.master("--maxmemory", "64mb", "--maxmemory-policy", "volatile-lru")
     cache_client = stack.enter_context(redis.Redis.from_url(stack.enter_context(cache).url))
     compat = importlib.import_module(f"{package.__name__}.compat")
+    redlock = stack.enter_context(package.Redlock(url))
+    db = stack.enter_context(psycopg.connect(postgres, autocommit=True))
     return Clients(
-        stack.enter_context(package.Redlock(url)),
+        redlock,
         stack.enter_context(package.Redlock(stack.enter_context(servers.master()).url)),
         stack.enter_context(package.Redlock(postgres)),
         functools.partial(client.lock, lock_class=compat.Lock),
         functools.partial(cache_client.lock, lock_class=compat.Lock),
+        payments(package, redlock, db),
     )
 
 
@@ -104,7 +129,26 @@ def peers(postgres: str, stack: ExitStack) -> dict[str, Locks]:
         yield
         connection.execute("SELECT pg_advisory_unlock(%s)", [7])
 
+    @contextlib.contextmanager
+    def job(name: str) -> Iterator[None]:
+        name = one_off(name)
+        with client.lock(name, timeout=TTL):
+            client.get(f"done:{name}")
+            yield
+            client.set(f"done:{name}", 1)
+
+    # It claims an idempotency key, but has no fencing token to check.
+    @contextlib.contextmanager
+    def payment(name: str) -> Iterator[None]:
+        with client.lock(name, timeout=TTL), connection.transaction():
+            claim = "INSERT INTO payments VALUES (%s) ON CONFLICT DO NOTHING RETURNING key"
+            connection.execute(claim, [one_off("key")]).fetchone()
+            yield
+
+    connection.execute("CREATE TABLE payments (key text PRIMARY KEY)")
     return {
+        "redis-py with GET and SET": job,
+        "redis-py with an INSERT": payment,
         "redis-py": functools.partial(client.lock, timeout=TTL),
         "redis-py, no timeout": client.lock,
         "psycopg": two_statements,
