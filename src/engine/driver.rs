@@ -9,7 +9,6 @@ use super::tasks::{TaskContext, Tasks};
 use crate::master::Endpoint;
 use crate::quorum::Moment;
 use crate::sys::clock;
-use futures_util::FutureExt;
 use std::cell::{RefCell, RefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
@@ -98,7 +97,7 @@ impl Driver {
             if due <= now {
                 // After a stall of this thread, the replies may be waiting in the sockets.
                 yield_now().await;
-                engine.changed.notify_one();
+                engine.changed.notify();
             } else if due < armed {
                 timer.set(sleep(now.until(due)));
                 armed = due;
@@ -112,7 +111,7 @@ impl Driver {
             }
 
             // This turn covers every change so far. A second notification would cause an idle one.
-            engine.changed.notified().now_or_never();
+            engine.changed.take();
 
             // Under load the channel is always ready, so yield to let the sockets write.
             let busy = requests.len() > 1;
@@ -172,7 +171,7 @@ impl Driver {
         });
 
         while let Some(master) = { self.client().poll_wake() } {
-            engine.sockets[master].notify_one();
+            engine.sockets[master].notify();
         }
         engine.progress.notify_waiters();
     }

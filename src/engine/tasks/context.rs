@@ -1,5 +1,6 @@
 //! The tasks' only access to the client.
 
+use super::wakeup::Wakeup;
 use super::replies::Replies;
 use crate::answer::Answer;
 use crate::engine::client::{
@@ -37,9 +38,9 @@ pub(crate) struct TaskContext {
     pub(super) endpoints: Vec<Endpoint>,
     client: Rc<RefCell<Client>>,
     /// Wakes the driver.
-    pub(crate) changed: Notify,
+    pub(crate) changed: Wakeup,
     /// Wakes each master's supervisor.
-    pub(crate) sockets: Vec<Notify>,
+    pub(crate) sockets: Vec<Wakeup>,
     /// Notified after each turn of the driver.
     pub(crate) progress: Notify,
     /// Notified when a task in [`until_next_poll`](Self::until_next_poll) may have to go on.
@@ -57,8 +58,8 @@ impl TaskContext {
         Rc::new(Self {
             quorum_config: core.settings.quorum_config,
             client,
-            changed: Notify::new(),
-            sockets: endpoints.iter().map(|_| Notify::new()).collect(),
+            changed: Wakeup::default(),
+            sockets: endpoints.iter().map(|_| Wakeup::default()).collect(),
             progress: Notify::new(),
             polls: Notify::new(),
             retired_sockets: Cell::new(0),
@@ -89,7 +90,7 @@ impl TaskContext {
 
     /// The client, for a change that the driver must act on.
     fn client(&self) -> RefMut<'_, Client> {
-        self.changed.notify_one();
+        self.changed.notify();
         self.client.borrow_mut()
     }
 
@@ -205,7 +206,7 @@ impl TaskContext {
         self.core.unlisted_holds.fetch_add(1, SeqCst);
         DropGuard::new((), |()| {
             self.core.unlisted_holds.fetch_sub(1, SeqCst);
-            self.changed.notify_one();
+            self.changed.notify();
         })
     }
 

@@ -23,6 +23,7 @@ mod shards;
 mod subscriber;
 mod supervisor;
 mod trust;
+mod wakeup;
 
 pub use admission::Relayed;
 pub(crate) use admission::judge_relayed;

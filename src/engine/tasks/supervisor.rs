@@ -162,7 +162,7 @@ impl Supervisor {
             }
 
             engine.retired_sockets.update(|count| count - 1);
-            engine.changed.notify_one();
+            engine.changed.notify();
         });
     }
 
