@@ -68,6 +68,8 @@ struct Inner {
     ahead: usize,
     /// The requesting handle already holds the lock.
     own: bool,
+    /// An at-most-once job stays refused for the rest of its period.
+    may_have_run: bool,
     holder: Option<Holder>,
     blocker: Option<Blocker>,
     /// Circumstances that are not the cause.
@@ -217,6 +219,12 @@ impl Error {
         self
     }
 
+    /// Records whether the refusal of a job [lasts for its period](Self::may_have_run).
+    pub(crate) fn refused_for_period(mut self, is_final: bool) -> Self {
+        self.0.may_have_run = is_final;
+        self
+    }
+
     /// Turns the last attempt's error into that of a wait that timed out.
     pub(crate) fn gave_up(mut self, waited: Duration, attempts: u32) -> Self {
         self.0.kind = ErrorKind::GaveUp;
@@ -253,6 +261,7 @@ impl Error {
             conflict: kind == ErrorKind::Held,
             ahead: 0,
             own: false,
+            may_have_run: false,
             holder: None,
             blocker: None,
             notes: Vec::new(),
@@ -372,6 +381,17 @@ impl Error {
     pub fn retry_after(&self) -> Option<Duration> {
         retry_after(self.0.masters.iter().map(MasterAnswer::answer))
             .filter(|_| self.is_unreachable())
+    }
+
+    /// Whether an [at-most-once](crate::Period::at_most_once) job was refused because too many masters
+    /// may have lost its record, as in a restart or an eviction.
+    ///
+    /// The kind is [`ErrorKind::Unreachable`], but no retry in this period will run the job. If you
+    /// know that it has not run, [`forget_period`](crate::Lock::forget_period) allows it.
+    ///
+    /// It is false while a retry can succeed, as when masters are merely down, and on PostgreSQL.
+    pub fn may_have_run(&self) -> bool {
+        self.0.may_have_run && self.is_unreachable()
     }
 
     /// Whether a quorum came too late for the TTL.

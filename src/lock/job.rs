@@ -219,7 +219,8 @@ impl Guard {
     /// - [`ErrorKind::BadConfiguration`]: the ACL forbids the record, or the period starts more than
     ///   90 s ahead of the masters' clocks.
     /// - [`ErrorKind::Unreachable`]: no quorum answered or, for at most once, no quorum has kept its
-    ///   data throughout the period, as after a restart or an eviction.
+    ///   data throughout the period, as after a restart or an eviction. [`Error::may_have_run`]
+    ///   tells them apart.
     /// - [`ErrorKind::Lost`]: the lock was lost or released, before or during the check.
     ///
     /// # Cancel safety
@@ -233,7 +234,8 @@ impl Guard {
             }
 
             let results = self.period_round(period, check).await?;
-            let consequence = match check.handle_replies(&period_replies(&results)) {
+            let replies = period_replies(&results);
+            let consequence = match check.handle_replies(&replies) {
                 None => continue,
                 Some(PeriodVerdict::Done) => {
                     self.state().trace.job_done(JobOutcome::Skipped);
@@ -242,7 +244,9 @@ impl Guard {
                 Some(PeriodVerdict::Due) => break PeriodState::Due,
                 Some(PeriodVerdict::Unknown) => break PeriodState::Unknown,
                 Some(PeriodVerdict::Refused) => {
-                    "cannot tell whether the job has run in this period"
+                    let consequence = "cannot tell whether the job has run in this period";
+                    let error = self.period_error(results, consequence);
+                    return Err(error.refused_for_period(check.is_refusal_final(&replies)));
                 }
                 Some(PeriodVerdict::Unconfirmed) => {
                     "the job did not run, but some masters may have recorded the period as done"

@@ -266,6 +266,13 @@ impl PeriodCheck {
         self.step
     }
 
+    /// Whether a [refusal](PeriodVerdict::Refused) on these replies will last for the period: the
+    /// witnesses would be too few even if every master that has failed came back as one.
+    pub(crate) fn is_refusal_final(self, replies: &[PeriodReply]) -> bool {
+        let doubted = PeriodReply::Unsure.count(replies) + PeriodReply::Evicted.count(replies);
+        self.at_most_once && replies.len() - doubted < quorum_of(replies.len())
+    }
+
     /// Whether the step can end with these replies, in which the outstanding ones count as failed.
     pub(crate) fn is_decided(mut self, replies: &[PeriodReply]) -> bool {
         match self.step {
@@ -315,6 +322,35 @@ mod tests {
         assert!(vouches(9_999, 100_000));
         assert!(!vouches(10_000, 100_000));
         assert!(vouches(0, 0));
+    }
+
+    #[cfg(feature = "client")]
+    #[test]
+    fn a_refusal_is_final_only_if_no_returning_master_can_complete_the_witnesses() {
+        use PeriodReply::{Evicted, Failed, Unrecorded, Unsure};
+        let cases: [(&[PeriodReply], bool); 13] = [
+            (&[Unsure], true),
+            (&[Evicted], true),
+            (&[Failed], false),
+            (&[Unsure, Failed], true),
+            (&[Unrecorded, Failed], false),
+            (&[Unrecorded, Unsure, Evicted], true),
+            (&[Unsure, Unsure, Failed], true),
+            (&[Unrecorded, Unsure, Failed], false),
+            (&[Evicted, Failed, Failed], false),
+            (&[Unrecorded, Failed, Failed], false),
+            (&[Unrecorded, Unrecorded, Unsure, Unsure], true),
+            (&[Unrecorded, Unsure, Unsure, Failed, Failed], false),
+            (&[Unrecorded, Unsure, Unsure, Unsure, Failed], true),
+        ];
+        for (replies, is_final) in cases {
+            let mut check = PeriodCheck::begin(true);
+            assert_eq!(check.handle_replies(replies), Some(PeriodVerdict::Refused));
+            assert_eq!(check.is_refusal_final(replies), is_final, "{replies:?}");
+
+            // Any other job runs as soon as a quorum answers.
+            assert!(!PeriodCheck::begin(false).is_refusal_final(replies));
+        }
     }
 
     #[test]

@@ -72,6 +72,7 @@ impl<E: Into<Error>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error = error.into();
         let class = match error.kind() {
+            _ if error.may_have_run() => "MayHaveRun",
             _ if error.is_unreachable() => "NoQuorum",
             _ if error.is_split() => "Unavailable",
             _ if error.is_held() => "LockHeld",

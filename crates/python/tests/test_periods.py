@@ -18,7 +18,7 @@ import pytest
 import redis
 
 import servers
-from quorumlock import AlreadyDone, LockLost, NoQuorum, Redlock
+from quorumlock import AlreadyDone, LockLost, MayHaveRun, NoQuorum, Redlock
 from quorumlock._diagnostics import _monitor
 from servers import wait_until
 
@@ -49,6 +49,31 @@ def test_forgotten_job_is_due_again(memory):
     memory.fail(1)
     with pytest.raises(NoQuorum):
         memory.forget("k", wait=0)
+
+
+def test_job_that_may_have_run_is_told_apart_from_an_outage():
+    with servers.redis() as master, Redlock(master.url) as redlock:
+        job = redlock.lock("k", at_most_once=True, **TODAY)(lambda: "ran")
+        with redlock.lock("other"), redis.Redis.from_url(master.url) as client:
+            # The marker dates the server's last loss of data within the period.
+            marker = client.get("quorumlock:member").split(b" ")
+            marker[2] = b"%d" % (time.time() * 1000)
+            client.set("quorumlock:member", b" ".join(marker))
+        with pytest.raises(NoQuorum) as refusal:
+            job()
+        assert type(refusal.value) is MayHaveRun
+
+        redlock.forget("k")
+        assert job() == "ran"
+
+
+def test_at_most_once_job_can_be_retried_after_an_outage(memory):
+    job = memory.lock("k", at_most_once=True, wait=0, **TODAY)(lambda: "ran")
+    memory.fail(0)
+    memory.fail(1)
+    with pytest.raises(NoQuorum) as refusal:
+        job()
+    assert type(refusal.value) is NoQuorum
 
 
 def test_forget_returns_the_recorded_start(either, key):

@@ -51,6 +51,31 @@ async fn a_master_that_lost_data_is_a_witness_only_for_later_periods() {
 }
 
 #[tokio::test]
+async fn a_job_may_have_run_only_if_no_retry_can_find_enough_witnesses() {
+    let fleet = Fleet::start(3);
+    let redlock = crate::support::connect_all(fleet.urls()).await;
+    let guard = redlock.lock("job").acquire().await.unwrap();
+    let may_have_run = async || {
+        let error = guard.begin_period(day(5).at_most_once()).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
+        error.may_have_run()
+    };
+    let lose_data_on_day_5 = |master: usize| {
+        let marker = String::from_utf8(fleet[master].get("quorumlock:member").unwrap()).unwrap();
+        let marker = marker.replace(" 0 ", &format!(" {} ", (DAY * 5).as_millis()));
+        let set = ["SET", "quorumlock:member", &marker];
+        fleet[master].command(&set).unwrap();
+    };
+
+    fleet[0].kill();
+    lose_data_on_day_5(1);
+    assert!(!may_have_run().await, "the first master may come back");
+
+    lose_data_on_day_5(2);
+    assert!(may_have_run().await);
+}
+
+#[tokio::test]
 async fn an_unconfirmed_record_is_reported_with_the_output() {
     let (fleet, one, _) = two_clients().await;
     let work = async |_| {

@@ -105,8 +105,9 @@ pub(crate) struct Globals {
     pub(crate) tls_key: Option<PathBuf>,
     /// Print one JSON value on standard output [variable: QUORUMLOCK_JSON=1]
     ///
-    /// A failure is {"error": {"kind", "exit", "message", "holder", "retry_after", "masters": [{"index", "address", "answer",
-    /// "detail"}]}}. "retry_after" has the whole seconds until a quarantine that refused the request is over, or null. The
+    /// A failure is {"error": {"kind", "exit", "message", "holder", "retry_after", "may_have_run", "masters": [{"index",
+    /// "address", "answer", "detail"}]}}. "retry_after" has the whole seconds until a quarantine that refused the request is
+    /// over, or null. "may_have_run" is true if an --at-most-once job stays refused for this period, so do not retry. The
     /// kinds are held, unreachable, too_slow, gave_up, lost, bad_input, bad_configuration, not_a_lock and closed (as in the
     /// library), usage, ambiguous_start, not_found, not_executable, signal, masters and system. A name or token that is not UTF-8 appears as
     /// "resource_base64" or "token_base64". Masters are counted from 1 in text and from 0 ("index") in JSON. Standard output

@@ -21,6 +21,8 @@ pub(crate) struct Failure {
     holder: Option<Value>,
     /// The seconds until the quarantines that refused the request have ended.
     retry_after: Option<u32>,
+    /// An at-most-once job stays refused for the rest of its period.
+    may_have_run: bool,
     /// Standard output goes to `eval`, which must fail too.
     pub(crate) is_for_eval: bool,
     /// The vote is split, so no other host is running the job either.
@@ -91,6 +93,7 @@ impl Failure {
             masters: Vec::new(),
             holder: None,
             retry_after: None,
+            may_have_run: false,
             is_for_eval: false,
             split: false,
         }
@@ -121,7 +124,7 @@ impl Failure {
         }
     }
 
-    /// `{"error": {kind, exit, message, masters, holder, retry_after}}`.
+    /// `{"error": {kind, exit, message, masters, holder, retry_after, may_have_run}}`.
     pub(crate) fn to_json(&self) -> Value {
         json!({"error": {
             "kind": self.kind,
@@ -130,6 +133,7 @@ impl Failure {
             "masters": self.masters,
             "holder": self.holder,
             "retry_after": self.retry_after,
+            "may_have_run": self.may_have_run,
         }})
     }
 }
@@ -144,6 +148,7 @@ impl From<Error> for Failure {
             masters: answers(&error),
             holder: error.holder().map(crate::output::holder::to_json),
             retry_after: retry_after(&error),
+            may_have_run: error.may_have_run(),
             split: error.is_split(),
             is_for_eval: false,
         }

@@ -151,6 +151,7 @@ fn json_has_the_documented_fields() {
             "holder",
             "kind",
             "masters",
+            "may_have_run",
             "message",
             "retry_after"
         ]

@@ -191,6 +191,29 @@ fn refused_ttl_records_no_maximum() {
     output(on(&fleet), run("k --ttl 5m --max-ttl 5m", &["true"])).expect(0);
 }
 
+#[test]
+fn a_job_that_may_have_run_is_told_apart_from_an_outage() {
+    let fleet = Fleet::start(1);
+    let failure = || {
+        let job = "job --once-per 36500d --at-most-once --no-wait --json";
+        let said = output(on(&fleet), run(job, &["true"]));
+        let report = said.expect(69).report();
+        assert_eq!(report["error"]["kind"], "unreachable", "{report}");
+        report["error"]["may_have_run"].as_bool()
+    };
+
+    // The marker dates the server's last loss of data within the period.
+    output(on(&fleet), run("k", &["true"])).expect(0);
+    let marker = String::from_utf8(fleet[0].get("quorumlock:member").unwrap()).unwrap();
+    let marker = marker.replace(" 0 ", " 86400000 ");
+    let set = ["SET", "quorumlock:member", &marker];
+    fleet[0].command(&set).unwrap();
+    assert_eq!(failure(), Some(true));
+
+    fleet[0].kill();
+    assert_eq!(failure(), Some(false));
+}
+
 /// The library would give up after a second.
 #[test]
 fn a_command_takes_its_whole_wait_in_a_quarantine_and_says_when_to_retry() {

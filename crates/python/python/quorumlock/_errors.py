@@ -63,6 +63,13 @@ class NoQuorum(Unavailable):
     """Too many masters are down, slow, quarantined or refusing this client."""
 
 
+class MayHaveRun(NoQuorum):
+    """A job with `at_most_once` was refused, because the masters may have lost its record.
+
+    No retry in this period will run it. If it has not run, `Redlock.forget` allows it.
+    """
+
+
 class LockLost(Error):
     """The lock is no longer held, so another client may be doing the same work."""
 
