@@ -1,7 +1,7 @@
 //! Blocking leader election.
 
-use super::executor::wait;
 use super::guard::Guard;
+use crate::sys::executor::wait;
 use crate::{Error, Leader, Released};
 use std::ops::Deref;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The blocking guard and its view.
 
-use super::executor::{wait, wait_until};
 use crate::sys::clock;
+use crate::sys::executor::{wait, wait_until};
 use crate::{Error, Loss, Parts, Period, PeriodState, Released};
 use std::fmt;
 use std::ops::Deref;

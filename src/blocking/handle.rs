@@ -1,9 +1,9 @@
 //! The blocking handle and owner.
 
 use super::election::Election;
-use super::executor::wait;
 use super::guard::Guard;
 use super::request::Lock;
+use crate::sys::executor::wait;
 use crate::{Attempts, Builder, Diagnosis, Error, Fence, MasterAddress, MasterAnswer, Membership};
 use crate::{Parts, PendingCleanup, Released, Restarts, Stats, Status, WakeUps};
 use std::time::Duration;

@@ -43,7 +43,6 @@
 //! [`quorumlock::Redlock`]: crate::Redlock
 
 mod election;
-mod executor;
 mod guard;
 mod handle;
 mod request;

@@ -2,9 +2,9 @@
 //!
 //! The caller has no runtime, so methods that wait enter the engine's to use its timers.
 
-use super::executor::wait;
 use super::guard::{Guard, Held};
 use crate::lock::{finish_job, finish_period};
+use crate::sys::executor::wait;
 use crate::{Error, Job, Period, PeriodRun, RunError};
 use std::time::{Duration, SystemTime};
 

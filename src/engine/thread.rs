@@ -84,14 +84,15 @@ impl EngineHandle {
         };
 
         let thread = crate::sys::thread::spawn("quorumlock", run);
-        let thread = Some(thread.map_err(failed)?.thread().id());
+        let thread = thread.map_err(failed)?.thread().id();
+        core.drop_wait.set_sender(thread);
         let runtime = start
             .recv()
             .unwrap_or_else(|gone| Err(std::io::Error::other(gone)));
         Ok(Self {
             core,
             runtime: runtime.map_err(failed)?,
-            thread,
+            thread: Some(thread),
         })
     }
 

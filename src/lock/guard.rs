@@ -40,6 +40,7 @@ impl Released {
 /// Dropping the guard releases the lock in the background, even outside a runtime, during runtime
 /// shutdown, in an aborted task or while panicking. Call [`release`](Self::release) to get the
 /// result. To leave the lock until it expires, as a cooldown, call [`into_parts`](Self::into_parts).
+/// After [`close`](crate::Redlock::close), the drop blocks briefly for its release.
 ///
 /// Unless [disabled](crate::Lock::without_watchdog), a watchdog extends the lock every third of its
 /// TTL. [`lost`](Self::lost) resolves when ownership is no longer certain.
@@ -411,8 +412,9 @@ impl Drop for Guard {
         if self.detached {
             self.state().detach();
         } else if self.leave() == Left::Last {
-            drop(self.state().release());
+            let release = self.state().release();
             self.state().trace.released(None);
+            self.engine.core().wait_if_closed(release);
         }
     }
 }

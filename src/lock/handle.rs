@@ -123,10 +123,11 @@ impl Redlock {
     /// counter updates, and the SETs of locks handed over by [`Guard::into_parts`].
     ///
     /// Call it before the process exits. Keys not deleted within `at_most` may remain until they
-    /// expire. Existing guards stay valid and still release on drop.
+    /// expire. Existing guards stay valid. Dropping one now blocks until a quorum has released it, for
+    /// at most half a second over all guards of the handle.
     ///
     /// **First end the tasks that hold locks**: await them, after aborting any that would not finish.
-    /// Otherwise they release after this call, and the exit can leave their locks until the TTL.
+    /// A guard that is never dropped, as with `process::exit`, leaves its lock until the TTL.
     ///
     /// It neither waits for nor counts a SET that was unanswered when its connection was replaced. If that
     /// arrives after the process has exited, or over three seconds after the last handle was dropped, its

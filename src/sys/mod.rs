@@ -3,6 +3,8 @@
 
 pub(crate) mod blocking;
 pub(crate) mod clock;
+pub(crate) mod drop_wait;
+pub(crate) mod executor;
 pub(crate) mod fork;
 pub(crate) mod limit;
 mod pool;

@@ -5,7 +5,8 @@ use crate::support::PATIENCE;
 use crate::waiting::until;
 use crate::{client, locks, ms};
 use quorumlock::postgres::Locks;
-use quorumlock_masters::Rule;
+use quorumlock_masters::{Rule, Stopwatch};
+use std::time::Duration;
 
 #[tokio::test]
 #[ignore = "needs postgres"]
@@ -20,6 +21,47 @@ async fn close_waits_for_a_release_in_flight_up_to_its_limit() {
 
     let (pending, ()) = tokio::join!(biased; locks.close(PATIENCE), async { relay.heal() });
     assert!(pending.is_empty());
+}
+
+/// How long the drops after `close` wait in all, and again the one that ends the last hold.
+const DROP_BUDGET: Duration = ms(250);
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn after_close_a_drop_waits_for_its_release() {
+    let (database, relay, url) = relayed_database();
+    let rival = client(database.url()).await;
+    let locks = Locks::connect(url).await.unwrap();
+    let guard = locks.lock(7).acquire().await.unwrap();
+    assert!(locks.close(PATIENCE).await.is_empty());
+    relay.requests(Rule::Delay(ms(100)));
+
+    let watch = Stopwatch::start();
+    drop(guard);
+    let took = watch.elapsed();
+
+    // On a busy host, the time can run out first.
+    let taken = rival.query_one("SELECT pg_try_advisory_lock(7)", &[]).await;
+    let is_released: bool = taken.unwrap().get(0);
+    assert!(is_released || took >= DROP_BUDGET, "{took:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn after_close_drops_give_up_on_a_hung_server() {
+    let (_database, relay, url) = relayed_database();
+    let locks = Locks::connect(url).await.unwrap();
+    let mut guards = hold(&locks, 5).await;
+    let last = guards.pop();
+    assert!(locks.close(PATIENCE).await.is_empty());
+    relay.requests(Rule::Hold);
+
+    for guards in [guards, Vec::from_iter(last)] {
+        let watch = Stopwatch::start();
+        drop(guards);
+        let took = watch.elapsed();
+        assert!((DROP_BUDGET..PATIENCE).contains(&took), "{took:?}");
+    }
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use crate::quorum::{
     BadInput, Fence, Lease, Members, Moment, RestartPolicy, RollCallClock, RollCallPhase, Verdict,
     WaitBudget, WaitPolicy, check_key, sort_keys,
 };
+use crate::sys::drop_wait::DropWait;
 use crate::sys::random;
 use crate::sys::{clock, lock};
 use crate::telemetry::Telemetry;
@@ -55,6 +56,9 @@ pub(crate) struct Core {
     /// The locks that are not among the holds, but for which the handle must stay subscribed and
     /// answer no roll call: those being detached, and external ones being confirmed.
     pub(in crate::engine) unlisted_holds: AtomicUsize,
+    /// The locks that callers hold, of any kind.
+    pub(in crate::engine) active_locks: AtomicUsize,
+    pub(in crate::engine) drop_wait: DropWait,
     #[cfg(feature = "testing")]
     pub(crate) held_locks: super::held_locks::HeldLocks,
     pub(in crate::engine) requests: UnboundedSender<Message>,
@@ -91,6 +95,8 @@ impl Core {
             untracked: Mutex::default(),
             is_lingering: AtomicBool::new(false),
             unlisted_holds: AtomicUsize::new(0),
+            active_locks: AtomicUsize::new(0),
+            drop_wait: DropWait::default(),
             #[cfg(feature = "testing")]
             held_locks: Default::default(),
             requests,
@@ -109,6 +115,16 @@ impl Core {
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.queue.wake_all();
+    }
+
+    /// Blocks a `drop` briefly for the `cleanup` that it has queued, if the handle is closed.
+    ///
+    /// A master answers in order, so that also covers the cleanup of earlier drops.
+    pub(crate) fn wait_if_closed(&self, cleanup: impl Future) {
+        if self.closed.load(Ordering::Acquire) {
+            let is_last = self.active_locks.load(Ordering::Acquire) == 0;
+            self.drop_wait.wait(is_last, cleanup);
+        }
     }
 
     pub(in crate::engine) fn mark_failed(&self) {

@@ -125,7 +125,9 @@ impl LockState {
             self.core.queue.begin_hold(&self.claim.keys);
         }
         let mut inner = lock(&self.inner);
-        inner.active = true;
+        if !std::mem::replace(&mut inner.active, true) {
+            self.core.active_locks.fetch_add(1, Ordering::AcqRel);
+        }
         let failed = self.core.has_failed().then_some(Loss::WatchdogDied);
         let loss = inner.hold.loss().or(failed);
         drop(inner);
@@ -381,7 +383,11 @@ impl LockState {
         inner.record_permit = None;
         drop(inner);
 
-        if was_active && self.claim.kind.owns_keys() {
+        if !was_active {
+            return;
+        }
+        self.core.active_locks.fetch_sub(1, Ordering::AcqRel);
+        if self.claim.kind.owns_keys() {
             self.core.queue.end_hold(&self.claim.keys);
         }
     }

@@ -249,8 +249,9 @@ impl Held {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        if !self.state.pool.is_forked() {
+        if !self.state.pool.is_forked() && !self.state.released.initialized() {
             self.state.begin_release();
+            self.state.pool.wait_if_closed();
         }
     }
 }

@@ -20,6 +20,7 @@ use crate::error::names::Resources;
 use crate::error::{Error, ErrorKind};
 use crate::master::{Fault, FaultKind, Reason};
 use crate::quorum::Moment;
+use crate::sys::drop_wait::DropWait;
 use crate::sys::{clock, lock, process};
 use crate::telemetry::{MasterHealth, Telemetry};
 use cleanups::Cleanups;
@@ -94,6 +95,7 @@ pub(super) struct Pool {
     max_idle: usize,
     cleanups: Cleanups,
     closed: SetOnce<()>,
+    drop_wait: DropWait,
     process: u32,
     thread: OwnThread,
 }
@@ -134,9 +136,11 @@ impl Pool {
             max_idle,
             cleanups: Cleanups::default(),
             closed: SetOnce::new(),
+            drop_wait: DropWait::default(),
             process: process::id(),
             thread: OwnThread::start("quorumlock-pg")?,
         };
+        pool.drop_wait.set_sender(pool.thread.id);
         let pool = Arc::new(pool);
         pool.spawn(maintain(Arc::downgrade(&pool)));
         Ok(pool)
@@ -512,6 +516,14 @@ impl Pool {
         timeout(limit, finished).await.unwrap_or(());
         self.telemetry.emitted(clock::now().until(deadline)).await;
         self.cleanups.count()
+    }
+
+    /// Blocks a guard's `drop` briefly for the releases in flight, if the handle is closed.
+    pub(super) fn wait_if_closed(&self) {
+        if self.closed.initialized() {
+            let finished = self.cleanups.wait_until(<[_]>::is_empty);
+            self.drop_wait.wait(self.registry.is_empty(), finished);
+        }
     }
 
     /// The error for the server's `answer`. A grant is an error only if it came too late.

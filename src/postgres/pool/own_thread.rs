@@ -1,6 +1,7 @@
 //! A background thread with its own runtime, which the application cannot stall.
 
 use crate::error::Error;
+use std::thread::ThreadId;
 use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
 
@@ -8,6 +9,7 @@ use tokio::sync::oneshot;
 #[derive(Debug)]
 pub(super) struct OwnThread {
     runtime: Handle,
+    pub(super) id: ThreadId,
     /// Dropped to end the thread.
     _stop: oneshot::Sender<()>,
 }
@@ -29,9 +31,10 @@ impl OwnThread {
             // A custom TLS connector may have started blocking tasks.
             runtime.shutdown_background();
         };
-        crate::sys::thread::spawn(name, serve).map_err(failed)?;
+        let thread = crate::sys::thread::spawn(name, serve).map_err(failed)?;
         Ok(Self {
             runtime: handle,
+            id: thread.thread().id(),
             _stop: end,
         })
     }

@@ -41,6 +41,10 @@ impl Registry {
         lock(&self.locks).remove(&entry);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.locks).is_empty()
+    }
+
     /// Whether a held lock conflicts with such a request.
     pub(in crate::postgres) fn blocks(&self, id: LockId, shared: bool) -> bool {
         let conflicting = (id, false, 0)..=(id, !shared, u64::MAX);

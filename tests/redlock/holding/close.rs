@@ -6,7 +6,7 @@ use crate::fixture::{
     drop_after, paused, stored, takes,
 };
 use crate::support::completes;
-use quorumlock::ErrorKind;
+use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Network, Rule, Stopwatch, pause};
 use std::time::Duration;
 
@@ -109,6 +109,81 @@ async fn close_counts_the_deletes_of_a_cancelled_release() {
     assert!(redlock.close(PROMPTLY).await.is_empty());
     network.assert_no_key("a", Duration::ZERO);
     drop(guard);
+}
+
+/// How long the drops after `close` wait in all, and again the one that ends the last hold.
+const DROP_BUDGET: Duration = ms(250);
+
+/// Drops `holder` after `close` while the masters are slow, and checks them as an exit would leave them.
+async fn assert_drop_waits(network: &Network, redlock: &Redlock, holder: impl Sized, what: &str) {
+    let _pending = redlock.close(GENEROUS).await;
+    network.requests(Rule::Delay(ms(50)));
+
+    let watch = Stopwatch::start();
+    drop(holder);
+    let took = watch.elapsed();
+
+    // On a busy host, the time can run out first.
+    let is_released = network.holders("a").len() < 2;
+    assert!(is_released || took >= DROP_BUDGET, "{what}: {took:?}");
+    network.heal();
+    network.assert_no_key("a", GENEROUS);
+}
+
+#[tokio::test]
+async fn after_close_every_kind_of_guard_waits_for_its_release() {
+    let network = Network::start(3);
+    for kind in ["exclusive", "shared", "permit", "set", "owner", "leader"] {
+        let redlock = connect_relayed(&network).await;
+        let guard: Box<dyn Send> = match kind {
+            "exclusive" => Box::new(redlock.lock("a").acquire().await.unwrap()),
+            "shared" => Box::new(redlock.lock("a").shared().acquire().await.unwrap()),
+            "permit" => Box::new(redlock.lock("a").permits(1).acquire().await.unwrap()),
+            "set" => Box::new(redlock.lock_all(["a", "b"]).acquire().await.unwrap()),
+            "owner" => Box::new(redlock.owner().lock("a").acquire().await.unwrap()),
+            _ => Box::new(redlock.election("a").campaign("me").await.unwrap()),
+        };
+        network.assert_key_on_all("a", GENEROUS);
+        assert_drop_waits(&network, &redlock, guard, kind).await;
+    }
+}
+
+/// The masters have granted the lock, but its task is dropped before it learns that.
+#[tokio::test]
+async fn after_close_a_dropped_attempt_waits_for_its_rollback() {
+    let network = Network::start(3);
+    let redlock = connect_relayed(&network).await;
+    network.answers(Rule::Hold);
+    let mut attempt = Box::pin(redlock.lock("a").try_acquire());
+    assert!(drop_after(1, &mut attempt).await.is_none());
+    network.assert_key_on_all("a", GENEROUS);
+    network.heal();
+
+    assert_drop_waits(&network, &redlock, attempt, "an attempt").await;
+}
+
+#[tokio::test]
+async fn after_close_a_thousand_drops_share_their_wait_for_hung_masters() {
+    let network = Network::start(3);
+    let redlock = connect_relayed(&network).await;
+    let requests = (0..1_000).map(|number| redlock.lock(number.to_string()).acquire());
+    let guards = tokio::task::JoinSet::from_iter(requests).join_all().await;
+    let mut guards = Vec::from_iter(guards.into_iter().map(Result::unwrap));
+    let last = guards.pop();
+    let _pending = redlock.close(GENEROUS).await;
+    network.requests(Rule::Hold);
+
+    // A wait of only 10 ms for each would exceed the upper limit.
+    for guards in [guards, Vec::from_iter(last)] {
+        let watch = Stopwatch::start();
+        drop(guards);
+        let took = watch.elapsed();
+        assert!((DROP_BUDGET..GENEROUS).contains(&took), "{took:?}");
+    }
+
+    network.heal();
+    assert!(redlock.close(GENEROUS).await.is_empty());
+    assert_eq!(network.total_keys(), 0);
 }
 
 /// How long the last drop waits for unacknowledged deletes.

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
 /// Blocks until `future` completes.
-pub(super) fn wait<F: Future>(future: F) -> F::Output {
+pub(crate) fn wait<F: Future>(future: F) -> F::Output {
     match wait_until(future, Moment::MAX) {
         Some(output) => output,
         None => unreachable!("the clock never reaches its maximum"),
@@ -16,7 +16,7 @@ pub(super) fn wait<F: Future>(future: F) -> F::Output {
 }
 
 /// Blocks until `future` completes, at most until `deadline`.
-pub(super) fn wait_until<F: Future>(future: F, deadline: Moment) -> Option<F::Output> {
+pub(crate) fn wait_until<F: Future>(future: F, deadline: Moment) -> Option<F::Output> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     // Inside a tokio task, an exhausted budget would never be refilled while this thread blocks.
     let mut future = pin!(tokio::task::unconstrained(future));
