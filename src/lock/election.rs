@@ -130,7 +130,7 @@ impl Election {
         let core = self.redlock.core();
         let mailbox = Arc::<Mailbox>::default();
         core.check_open()?;
-        let changes = Keys::One(holder::changes_of(&core.key_of(&self.name)?));
+        let changes = Keys::One(holder::changes_of(&core.stored_key_of(&self.name)?));
         let subscribe = || Subscription::new(core, &changes, &mailbox);
         let _subscription = core.settings.wake_ups.then(subscribe);
         loop {
@@ -171,7 +171,7 @@ impl Election {
     async fn connect(&self) -> Result<Key, Error> {
         let core = self.redlock.core();
         core.check_open()?;
-        let key = core.key_of(&self.name)?;
+        let key = core.stored_key_of(&self.name)?;
         core.reachable().await?;
         Ok(key)
     }

@@ -37,7 +37,7 @@ impl Redlock {
     ) -> Result<Vec<MasterAnswer>, Error> {
         let core = self.core();
         let resource = name(resource);
-        let key = core.key_of(&resource)?;
+        let key = core.stored_key_of(&resource)?;
         core.voters().await?;
 
         // Read first, so that a call that cannot succeed changes nothing.

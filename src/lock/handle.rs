@@ -81,8 +81,8 @@ impl Redlock {
         Builder::new()
     }
 
-    /// Creates a request to lock a resource, whose name must not be empty or start with
-    /// `quorumlock:`.
+    /// Creates a request to lock a resource, whose name must not be empty, exceed
+    /// [64 KiB](crate::config::MAX_KEY_BYTES) or start with `quorumlock:`.
     ///
     /// Nothing is sent until the request is [run](Lock::run) or [acquired](Lock::acquire).
     ///
@@ -240,7 +240,7 @@ impl Redlock {
     async fn release_by_token(&self, resources: Keys, token: &str) -> Result<Released, Error> {
         let core = self.core();
         let max_ttl = self.core().settings.admission.max_ttl;
-        let claim = core.claim_by_token(core.keys_of(&resources)?, token, max_ttl)?;
+        let claim = core.claim_by_token(core.stored_keys_of(&resources)?, token, max_ttl)?;
         Released::of(core.release(claim).await?, core, &resources)
     }
 }

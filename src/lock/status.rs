@@ -31,7 +31,7 @@ impl Redlock {
     /// # Cancel safety
     /// Cancel safe: it changes nothing.
     pub async fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, Error> {
-        let key = self.core().key_of(&name(resource))?;
+        let key = self.core().stored_key_of(&name(resource))?;
         let mut status = self.read_status(&[Arc::clone(&key)]).await?.remove(0);
         status.slots = self.read_slots(&key, &status).await?;
         Ok(status)
@@ -54,8 +54,8 @@ impl Redlock {
     {
         let core = self.core();
         let names = names(resources);
-        core.keys_of(&names)?;
-        let keys: Result<Vec<Key>, _> = names.iter().map(|name| core.key_of(name)).collect();
+        core.stored_keys_of(&names)?;
+        let keys: Result<Vec<Key>, _> = names.iter().map(|name| core.stored_key_of(name)).collect();
         self.read_status(&keys?).await
     }
 

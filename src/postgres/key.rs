@@ -6,7 +6,7 @@
 
 use crate::error::names::Resources;
 use crate::master::Keys;
-use crate::quorum::{BadInput, bounded_name, check_key};
+use crate::quorum::{BadInput, MAX_KEY_BYTES, MAX_STORED_KEY_BYTES, bounded_name, check_key_up_to};
 use hkdf::Hkdf;
 use sha2::Sha256;
 use std::fmt;
@@ -71,9 +71,20 @@ impl Key {
 
     /// Rejects empty, reserved and oversized names.
     pub(super) fn check(&self, prefix: &[u8]) -> Result<(), BadInput> {
+        self.check_up_to(prefix, MAX_KEY_BYTES)
+    }
+
+    /// As [`check`](Self::check), for a call that only inspects.
+    pub(super) fn check_stored(&self, prefix: &[u8]) -> Result<(), BadInput> {
+        self.check_up_to(prefix, MAX_STORED_KEY_BYTES)
+    }
+
+    fn check_up_to(&self, prefix: &[u8], limit: usize) -> Result<(), BadInput> {
         match &self.0 {
-            Repr::Name(name) if name.is_empty() || prefix.is_empty() => check_key(name),
-            Repr::Name(name) => check_key(&[prefix, bounded_name(name)].concat()),
+            Repr::Name(name) if name.is_empty() || prefix.is_empty() => {
+                check_key_up_to(name, limit)
+            }
+            Repr::Name(name) => check_key_up_to(&[prefix, bounded_name(name)].concat(), limit),
             Repr::Number(_) | Repr::Pair(..) => Ok(()),
         }
     }

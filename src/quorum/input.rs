@@ -7,8 +7,14 @@ use std::time::Duration;
 /// Prefix of quorumlock's internal keys; resources may not use it.
 pub const RESERVED_PREFIX: &[u8] = b"quorumlock:";
 
-/// Maximum key length in bytes, including the prefix (4 MiB).
-pub const MAX_KEY_BYTES: usize = 4 << 20;
+/// Maximum length in bytes of a key that is locked, including the prefix (64 KiB).
+///
+/// A wait can take 200 times its key in memory. Keys of up to 4 MiB can still be inspected and released.
+pub const MAX_KEY_BYTES: usize = 64 << 10;
+
+/// Maximum length of a key that is only inspected or released. Version 0.2.0 stored such keys.
+#[cfg(feature = "client")]
+pub(crate) const MAX_STORED_KEY_BYTES: usize = 4 << 20;
 
 /// Maximum number of resources in one lock. A master blocks other clients while it locks a set.
 pub const MAX_SET_SIZE: usize = 20_000;
@@ -126,6 +132,8 @@ pub enum BadInput {
     TimeOutOfRange,
     /// An idempotency key is empty.
     EmptyIdempotencyKey,
+    /// An idempotency key is longer than [`MAX_KEY_BYTES`].
+    IdempotencyKeyTooLong,
 }
 
 impl fmt::Display for BadInput {
@@ -136,6 +144,11 @@ impl fmt::Display for BadInput {
             Self::EmptyIdempotencyKey => write!(
                 f,
                 "the idempotency key is empty; give each operation its own key"
+            ),
+            Self::IdempotencyKeyTooLong => write!(
+                f,
+                "the idempotency key exceeds the limit of {} KiB; use a hash of it instead",
+                MAX_KEY_BYTES >> 10
             ),
             Self::EmptySet => write!(f, "the set of resources is empty"),
             Self::SameResourceTwice { key } => {
@@ -152,8 +165,9 @@ impl fmt::Display for BadInput {
             ),
             Self::ResourceTooLong { .. } => write!(
                 f,
-                "the resource's key exceeds the limit of {} MiB; lock a hash of the name instead",
-                MAX_KEY_BYTES >> 20
+                "the resource's name, with any prefix, exceeds the limit of {} KiB; lock a hash of \
+                 the name instead",
+                MAX_KEY_BYTES >> 10
             ),
             Self::SetTooLarge => write!(
                 f,
@@ -240,13 +254,18 @@ impl std::error::Error for BadInput {}
 /// - [`BadInput::ReservedResource`] for a key that begins with `quorumlock:`.
 /// - [`BadInput::ResourceTooLong`] for a key over [`MAX_KEY_BYTES`].
 pub fn check_key(key: &[u8]) -> Result<(), BadInput> {
+    check_key_up_to(key, MAX_KEY_BYTES)
+}
+
+/// As [`check_key`], with a `limit` in bytes.
+pub(crate) fn check_key_up_to(key: &[u8], limit: usize) -> Result<(), BadInput> {
     if key.is_empty() {
         return Err(BadInput::EmptyResource);
     }
     if key.starts_with(RESERVED_PREFIX) {
         return Err(BadInput::ReservedResource);
     }
-    if key.len() > MAX_KEY_BYTES {
+    if key.len() > limit {
         return Err(BadInput::ResourceTooLong { bytes: key.len() });
     }
     Ok(())
@@ -258,14 +277,17 @@ pub fn check_key(key: &[u8]) -> Result<(), BadInput> {
 /// - [`BadInput::EmptySet`] for no keys at all.
 /// - [`BadInput::SameResourceTwice`] for a key that is there twice.
 /// - [`BadInput::SetTooLarge`] for a set over the limits.
-/// - Whatever [`check_key`] finds with one of them.
+/// - Whatever [`check_key_up_to`] finds with one of them.
 #[cfg(feature = "client")]
-pub(crate) fn sort_keys<K: AsRef<[u8]> + Ord>(keys: &mut [K]) -> Result<(), BadInput> {
+pub(crate) fn sort_keys<K: AsRef<[u8]> + Ord>(
+    keys: &mut [K],
+    limit: usize,
+) -> Result<(), BadInput> {
     if keys.is_empty() {
         return Err(BadInput::EmptySet);
     }
     for key in keys.iter() {
-        check_key(key.as_ref())?;
+        check_key_up_to(key.as_ref(), limit)?;
     }
     if exceeds_set_limits(keys.len(), keys.iter().map(|key| key.as_ref().len()).sum()) {
         return Err(BadInput::SetTooLarge);
@@ -285,10 +307,10 @@ fn exceeds_set_limits(keys: usize, bytes: usize) -> bool {
     keys > MAX_SET_SIZE || bytes > MAX_SET_BYTES
 }
 
-/// Cuts an oversized name just past the limit, so that it is cheap to copy and still refused.
+/// Cuts an oversized name just past the highest limit, so that it is cheap to copy and still refused.
 #[cfg(feature = "client")]
 pub(crate) fn bounded_name(name: &[u8]) -> &[u8] {
-    &name[..name.len().min(MAX_KEY_BYTES + 1)]
+    &name[..name.len().min(MAX_STORED_KEY_BYTES + 1)]
 }
 
 /// Copies a set of names, but stops just past the limits, where [`sort_keys`] refuses it.
@@ -314,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_empty_and_reserved_keys_are_rejected() {
+    fn only_empty_reserved_and_oversized_keys_are_rejected() {
         let check = |key: &[u8], expected| assert_eq!(check_key(key), expected, "{key:?}");
         check(b"", Err(BadInput::EmptyResource));
         check(b"quorumlock:", Err(BadInput::ReservedResource));
@@ -322,7 +344,9 @@ mod tests {
         check(b"quorumlock", Ok(()));
         check(b"\x00\xff\n\r ", Ok(()));
         check(b"{tag} with spaces", Ok(()));
-        check(&vec![b'x'; 1024 * 1024], Ok(()));
+        check(&vec![b'x'; 65_536], Ok(()));
+        let bytes = 65_537;
+        check(&vec![b'x'; bytes], Err(BadInput::ResourceTooLong { bytes }));
     }
 
     #[test]
@@ -330,7 +354,7 @@ mod tests {
     fn a_set_is_sorted_and_has_no_key_twice() {
         let check = |keys: &[&str], expected: Result<&[&str], BadInput>| {
             let mut sorted = keys.to_vec();
-            let outcome = sort_keys(&mut sorted);
+            let outcome = sort_keys(&mut sorted, MAX_KEY_BYTES);
             assert_eq!(outcome.map(|()| &*sorted), expected, "{keys:?}");
         };
         check(&[], Err(BadInput::EmptySet));

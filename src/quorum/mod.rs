@@ -159,7 +159,9 @@ pub(crate) use fence::jump::{
     clock_floor, has_clock_gone_back, is_ahead_of_clock, precise_clock_floor,
 };
 #[cfg(feature = "client")]
-pub(crate) use input::{bounded_name, bounded_set, sort_keys};
+pub(crate) use input::{
+    MAX_STORED_KEY_BYTES, bounded_name, bounded_set, check_key_up_to, sort_keys,
+};
 #[cfg(feature = "client")]
 pub(crate) use kind::{Kind, Options};
 #[cfg(feature = "client")]

@@ -20,8 +20,10 @@ async fn transactions_share_a_shared_lock_and_reject_an_invalid_name() {
     }
     assert!(!within(&second, "page").try_acquire().await.unwrap());
 
-    let invalid = within(&first, "").try_acquire().await;
-    assert!(invalid.unwrap_err().is_bad_input());
+    for name in [String::new(), "x".repeat(65_537)] {
+        let invalid = within(&first, name).try_acquire().await;
+        assert!(invalid.unwrap_err().is_bad_input());
+    }
 }
 
 /// Such a holder has no process. A waiter looks at the holders when it has taken its handle's last

@@ -57,5 +57,7 @@ mod _native {
     #[pymodule_export]
     const BARRIERS_SQL: &str = quorumlock::postgres::barriers::SQL;
     #[pymodule_export]
+    const MAX_KEY_BYTES: usize = quorumlock::config::MAX_KEY_BYTES;
+    #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
 }

@@ -22,7 +22,7 @@ from redis.exceptions import LockError, LockNotOwnedError
 from redis.retry import Retry
 
 import servers
-from quorumlock import Redlock, compat
+from quorumlock import InvalidArgument, Redlock, compat
 
 
 @pytest.fixture(scope="module")
@@ -485,3 +485,21 @@ def test_patch_of_do_acquire_before_the_import_stays_in_effect(program):
         print(compat.Lock(unittest.mock.MagicMock(), key).acquire(blocking=False))
     """
     program(code, before="import logging; logging.disable()").finish("False\n")
+
+
+@pytest.mark.parametrize("name", ["x" * 65_537, "é" * 32_769, b"x" * 65_537], ids=len)
+def test_name_above_64_kib_is_refused_but_can_be_released(client, redlock, name):
+    plain = compat.Lock(client, name, timeout=9)
+    for acquire in [
+        plain.acquire,
+        functools.partial(plain.do_acquire, "token"),
+        compat.Lock(redlock, name, timeout=9).acquire,
+        redlock.lock(name).acquire,
+    ]:
+        with pytest.raises(InvalidArgument, match="64 KiB"):
+            acquire()
+
+    client.set(name, "token", ex=9)
+    assert plain.locked()
+    plain.do_release("token")
+    assert not client.exists(name)

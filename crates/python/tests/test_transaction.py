@@ -494,6 +494,7 @@ def test_servers_that_are_down_leave_nothing_behind(memory, db, bank):
     ("options", "error", "message"),
     [
         ({"payment": ""}, InvalidArgument, "once is empty"),
+        ({"payment": "x" * 65_537}, InvalidArgument, "64 KiB"),
         ({"payment": None, "payload": "100"}, InvalidArgument, "payload needs once"),
         ({"payment": True}, TypeError, "once must be"),
         ({"payload": {"amount": 1}}, TypeError, "payload must be"),

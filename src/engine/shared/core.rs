@@ -7,8 +7,8 @@ use crate::error::{Error, ErrorKind};
 use crate::master::prefixed_record_of;
 use crate::master::{Key, Keys};
 use crate::quorum::{
-    BadInput, Fence, Lease, Members, Moment, RestartPolicy, RollCallClock, RollCallPhase, Verdict,
-    WaitBudget, WaitPolicy, check_key, sort_keys,
+    BadInput, Fence, Lease, MAX_KEY_BYTES, MAX_STORED_KEY_BYTES, Members, Moment, RestartPolicy,
+    RollCallClock, RollCallPhase, Verdict, WaitBudget, WaitPolicy, check_key_up_to, sort_keys,
 };
 use crate::sys::drop_wait::DropWait;
 use crate::sys::random;
@@ -256,25 +256,43 @@ impl Core {
 
     /// Validates a resource name and returns its key (R28).
     pub(crate) fn key_of(&self, resource: &Key) -> Result<Key, Error> {
-        if resource.is_empty() {
-            return Err(Error::bad_input(BadInput::EmptyResource));
-        }
-        let key = self.prefixed(resource);
-        check_key(&key).map_err(Error::bad_input)?;
-        Ok(key)
+        self.key_up_to(resource, MAX_KEY_BYTES)
+    }
+
+    /// As [`key_of`](Self::key_of), for a call that only inspects or releases.
+    pub(crate) fn stored_key_of(&self, resource: &Key) -> Result<Key, Error> {
+        self.key_up_to(resource, MAX_STORED_KEY_BYTES)
     }
 
     /// Validates a set of resources and returns their keys, sorted (R20, R28).
     pub(crate) fn keys_of(&self, resources: &Keys) -> Result<Keys, Error> {
+        self.keys_up_to(resources, MAX_KEY_BYTES)
+    }
+
+    /// As [`keys_of`](Self::keys_of), for a call that only inspects or releases.
+    pub(crate) fn stored_keys_of(&self, resources: &Keys) -> Result<Keys, Error> {
+        self.keys_up_to(resources, MAX_STORED_KEY_BYTES)
+    }
+
+    fn key_up_to(&self, resource: &Key, limit: usize) -> Result<Key, Error> {
+        if resource.is_empty() {
+            return Err(Error::bad_input(BadInput::EmptyResource));
+        }
+        let key = self.prefixed(resource);
+        check_key_up_to(&key, limit).map_err(Error::bad_input)?;
+        Ok(key)
+    }
+
+    fn keys_up_to(&self, resources: &Keys, limit: usize) -> Result<Keys, Error> {
         if let Keys::One(resource) = resources {
-            return self.key_of(resource).map(Keys::One);
+            return self.key_up_to(resource, limit).map(Keys::One);
         }
         if resources.iter().any(|resource| resource.is_empty()) {
             return Err(Error::bad_input(BadInput::EmptyResource));
         }
         let prefixed = |resource| self.prefixed(resource);
         let mut keys: Vec<Key> = resources.iter().map(prefixed).collect();
-        sort_keys(&mut keys).map_err(Error::bad_input)?;
+        sort_keys(&mut keys, limit).map_err(Error::bad_input)?;
         Ok(Keys::of(keys))
     }
 

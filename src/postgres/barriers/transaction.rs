@@ -13,7 +13,7 @@ use crate::guarded::Proof;
 use crate::postgres::lock::guard::Guard;
 use crate::postgres::request::Lock;
 use crate::postgres::session::primary::on_primary;
-use crate::quorum::BadInput;
+use crate::quorum::{BadInput, MAX_KEY_BYTES};
 use std::fmt;
 use tokio_postgres::{Client, Transaction};
 
@@ -143,8 +143,8 @@ impl TransactionRequest {
     /// Only acquires the lock, so that no pooled connection is occupied during the wait.
     ///
     /// # Errors
-    /// As [`Lock::acquire`](crate::Lock::acquire) of its backend. An empty key and a shared lock
-    /// are [`BadInput`](crate::ErrorKind::BadInput), and nothing is sent.
+    /// As [`Lock::acquire`](crate::Lock::acquire) of its backend. An empty key, one above 64 KiB
+    /// and a shared lock are [`BadInput`](crate::ErrorKind::BadInput), and nothing is sent.
     ///
     /// # Cancel safety
     /// Dropping the future gives up the wait, and releases anything granted.
@@ -167,11 +167,13 @@ impl TransactionRequest {
     /// # Ok(()) }
     /// ```
     pub async fn acquire(self) -> Result<TransactionGuard, Error> {
-        // A missing header often becomes an empty key, which all such requests would share.
-        if let Some(claim) = &self.claim
-            && claim.key.is_empty()
-        {
-            return Err(Error::bad_input(BadInput::EmptyIdempotencyKey));
+        match self.claim.as_ref().map(|claim| claim.key.len()) {
+            // A missing header often becomes an empty key, which all such requests would share.
+            Some(0) => return Err(Error::bad_input(BadInput::EmptyIdempotencyKey)),
+            Some(bytes) if bytes > MAX_KEY_BYTES => {
+                return Err(Error::bad_input(BadInput::IdempotencyKeyTooLong));
+            }
+            _ => {}
         }
 
         let guard = match self.lock {

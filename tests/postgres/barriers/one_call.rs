@@ -418,13 +418,17 @@ async fn another_payload_is_refused() {
 /// The lock is taken, so a request that reached its server would wait.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs postgres"]
-async fn an_empty_key_and_a_shared_lock_are_refused_at_once() {
+async fn an_empty_or_oversized_key_and_a_shared_lock_are_refused_at_once() {
     for backend in BACKENDS {
         let shop = Shop::open(backend).await;
         let lock = shop.locks.lock(ACCOUNT);
         let _guard = lock.clone().acquire().await.unwrap();
 
-        for request in [shop.payment().once(""), lock.shared().transaction()] {
+        for request in [
+            shop.payment().once(""),
+            shop.payment().once("x".repeat(65_537)),
+            lock.shared().transaction(),
+        ] {
             let error = completes(request.acquire()).await.unwrap_err();
             assert!(error.is_bad_input(), "{error}");
         }

@@ -161,7 +161,7 @@ async fn case_29_the_max_ttl_of_all_works_on_a_real_server() {
 async fn case_31_any_bytes_are_a_name() {
     let fleet = Fleet::start(3);
     let redlock = connect(fleet.urls()).await;
-    let long = vec![b'x'; 1 << 20];
+    let long = vec![b'x'; 64 << 10];
     let names: [&[u8]; 10] = [
         b"\x00\xff\x0a\x0d\x20",
         b" ",

@@ -29,10 +29,10 @@ async fn case_21_what_a_hung_master_never_took_is_withdrawn() {
     let builder = Redlock::builder().masters(fleet.urls().into_iter().map(without_user_timeout));
     let client = builder.restarts(Restarts::Off).connect().await.unwrap();
     assert_eq!(client.status("k").await.unwrap().answered(), 3);
-    // Long enough that a few requests fill the socket buffers of the paused master.
-    let name = vec![b'n'; 500_000];
+    // Long enough that some of the requests fill the socket buffers of the paused master.
+    let name = vec![b'n'; 64 << 10];
     fleet[2].pause();
-    for _ in 0..40 {
+    for _ in 0..300 {
         let guard = client.lock(&name).ttl(TTL).acquire().await.unwrap();
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     }
@@ -44,8 +44,11 @@ async fn case_21_what_a_hung_master_never_took_is_withdrawn() {
     let deletes = ["eval", "delifeq", "delex"];
     let deleted: u64 = deletes.iter().map(|name| calls(&fleet[2], name)).sum();
     assert!(set > 0, "nothing was sent before the connection was full");
-    assert!(set < 40, "nothing was withdrawn");
+    assert!(set < 300, "nothing was withdrawn");
     assert!(deleted >= set, "{deleted} deletes for {set} SETs");
-    assert_eq!((calls(&fleet[0], "set"), calls(&fleet[1], "set")), (40, 40));
+    assert_eq!(
+        (calls(&fleet[0], "set"), calls(&fleet[1], "set")),
+        (300, 300)
+    );
     assert_eq!(fleet.total_keys(), 0);
 }

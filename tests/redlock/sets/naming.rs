@@ -54,7 +54,6 @@ async fn case_31_impossible_sets_are_refused_before_a_byte_is_sent() {
 #[tokio::test]
 async fn case_31_sets_of_any_bytes_in_the_callers_order() {
     let fleet = Fleet::start(3);
-    // The status of the long name alone sends 14 MiB to each master.
     let builder = Redlock::builder().masters(fleet.urls());
     let redlock = builder
         .attempt_timeout(crate::support::secs(20))
@@ -62,7 +61,7 @@ async fn case_31_sets_of_any_bytes_in_the_callers_order() {
         .await
         .unwrap();
     crate::support::await_admission(&redlock).await;
-    let long = vec![b'z'; 1024 * 1024];
+    let long = vec![b'z'; 64 * 1024];
     let set: [&[u8]; 6] = [
         b"\x00\xff\x0a\x0d ",
         b"b with spaces",

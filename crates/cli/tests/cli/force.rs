@@ -170,3 +170,24 @@ fn a_name_with_wildcards_gets_a_hint_unless_it_is_locked() {
     }
     assert!(fleet[0].exists("user:7"));
 }
+
+#[test]
+fn a_stored_name_above_64_kib_is_listed_and_released_but_not_locked() {
+    let fleet = Fleet::start(1);
+    let name = "x".repeat(65_537);
+    let quorumlock = |line: &str| output(on(&fleet), words(&line.replace("NAME", &name)));
+
+    for line in ["acquire NAME --ttl 9s", "run NAME --once-per day -- true"] {
+        assert!(quorumlock(line).expect(2).err.contains("64 KiB"), "{line}");
+    }
+
+    for how in [&format!("--token {TOKEN}"), "--force"] {
+        let set = ["SET", &name, TOKEN, "EX", "900"];
+        fleet[0].command(&set).unwrap();
+        for line in ["status NAME --json", "status --matching x* --json"] {
+            assert!(quorumlock(line).expect(0).out.contains(&name), "{line}");
+        }
+        quorumlock(&format!("release NAME {how}")).expect(0);
+        assert!(!fleet[0].exists(&name), "{how}");
+    }
+}

@@ -11,6 +11,7 @@ from ._options._request import Request
 _T_co = TypeVar("_T_co", covariant=True)
 
 BARRIERS_SQL: str
+MAX_KEY_BYTES: int
 VERSION: str
 
 if sys.platform == "win32":

@@ -13,7 +13,7 @@ from .._errors import Error, InvalidArgument, LockLost
 from .._locks._block import Block
 from .._locks._held import Held
 from .._locks._lock import Lock
-from .._options._arguments import wrong_type
+from .._options._arguments import check_length, wrong_type
 from .._transactions import _kept, _libraries, _owners
 from ..barriers import _begin, _drivers, _rows
 
@@ -189,7 +189,9 @@ def _key_text(once: object) -> str | None:
         raise wrong_type("once", "the request's ID, as str, int or UUID", once)
     if once == "":
         raise InvalidArgument("once is empty; give each request an ID of its own")
-    return str(once)
+    text = str(once)
+    check_length("once", text.encode(errors="replace"))
+    return text
 
 
 def _payload_text(payload: object) -> str:

@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 from .._errors import InvalidArgument
+from .._native import MAX_KEY_BYTES
 
 Duration = float | timedelta
 Name = str | bytes
@@ -35,6 +36,14 @@ def name(argument: str, value: Name) -> bytes:
     if isinstance(value, bytes):
         return value
     raise wrong_type(argument, "str or bytes", value)
+
+
+def check_length(argument: str, key: bytes) -> None:
+    """Applies the limit on names to a key that the library does not get to check."""
+    if len(key) > MAX_KEY_BYTES:
+        raise InvalidArgument(
+            f"{argument} exceeds the limit of {MAX_KEY_BYTES >> 10} KiB; use a hash of it instead"
+        )
 
 
 def flag(argument: str, value: bool) -> bool:

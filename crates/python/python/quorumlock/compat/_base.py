@@ -162,6 +162,7 @@ class BaseLock(_PlainLock):
             with Polling() as polling:
                 via = self._redlock._connection
                 return await self._acquire_on_masters(via, sleep, limit, token, polling)
+        self._check_name()
         if server:
             return await self._acquire_on_server(server, sleep, limit, token)
         options = {} if sleep is None else {"sleep": sleep}

@@ -22,7 +22,8 @@ from redis.exceptions import LockNotOwnedError, ResponseError
 from .._backend._connection import Connection
 from .._diagnostics._monitor import log
 from .._errors import Error
-from .._native import ExternalLock, Operation, Recollection
+from .._native import MAX_KEY_BYTES, ExternalLock, Operation, Recollection
+from .._options._arguments import check_length
 from .._runtime import _clock
 from . import _mirror, _script
 from ._relay import Judge
@@ -277,6 +278,7 @@ class _Tries(Judge):
     async def _do_acquire(self, token: Any) -> bool:
         attempt = current.get()
         if attempt is None or attempt.lock is not self:
+            self._check_name()
             return await self._set(token)
         if token != attempt.offered:
             attempt.token, attempt.is_unique, attempt.is_listed = self._encode(token), False, False
@@ -322,6 +324,11 @@ class _Tries(Judge):
             return False
         attempt.claim = attempt.token
         return True
+
+    def _check_name(self) -> None:
+        # Encoding takes time, and no character becomes more than four bytes.
+        if isinstance(self.name, (str, bytes, memoryview)) and len(self.name) >= MAX_KEY_BYTES // 4:
+            check_length("the lock's name", self._encode(self.name))
 
     def _encode(self, value: object) -> bytes:
         source = getattr(self.redis, "connection_pool", self.redis)  # A cluster has no pool.
