@@ -492,7 +492,8 @@ impl Encoded {
     pub(super) fn new(requests: &[Request], link: &Link, now: Moment) -> Self {
         let server = link.delete_command;
         let ledger = link.ledger.key().map(|key| &**key);
-        let mut pipeline = Pipeline::with_capacity(requests.len());
+        // The usual checks fit too.
+        let mut pipeline = Pipeline::with_capacity(requests.len() + 2);
         let mut layout = Vec::with_capacity(requests.len());
         let mut commands = Vec::new();
 
