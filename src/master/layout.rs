@@ -65,7 +65,7 @@ pub fn period_record_of(key: &[u8]) -> Key {
     [b"quorumlock:done:", key].concat().into()
 }
 
-/// The key that stores when `run` last started that job. Whatever ACL allows the job's record allows it.
+/// The key that stores when `run` last started that job. The shipped ACLs allow it with the record.
 pub(crate) fn last_start_of(key: &[u8]) -> Key {
     period_record_of(&[key, b"#last-start"].concat())
 }

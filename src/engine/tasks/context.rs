@@ -1,7 +1,7 @@
 //! The tasks' only access to the client.
 
-use super::wakeup::Wakeup;
 use super::replies::Replies;
+use super::wakeup::Wakeup;
 use crate::answer::Answer;
 use crate::engine::client::{
     Attendant, Client, Command, Counters, Denial, Encoded, Link, Links, Replay, ReplyTo, Status,

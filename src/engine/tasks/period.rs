@@ -258,7 +258,6 @@ pub(super) async fn delete_period(
             delete,
             placeholder,
             vouch,
-            Some(ask(&[b"DEL", &last_start_of(key)])),
         ];
         Command::Many(commands.into_iter().flatten().collect())
     };
@@ -275,7 +274,12 @@ pub(super) async fn delete_period(
             let restore = |_| Command::one(raise_keys(&[(record_key.to_vec(), latest)]));
             gather(engine, answered, Replay::Always, timeout, restore).await;
         }
+        return answers;
     }
+
+    // The job is due whether or not this works. An ACL may allow only the record's own key.
+    let delete = |_| Command::one(ask(&[b"DEL", &last_start_of(key)]));
+    gather(engine, answered, Replay::Always, timeout, delete).await;
     answers
 }
 

@@ -226,6 +226,26 @@ fn a_time_counts_only_for_the_recorded_period() {
 }
 
 #[test]
+fn a_user_who_may_not_store_the_time_runs_skips_and_forgets_in_silence() {
+    let fleet = Fleet::start(1);
+    let rules = "ACL SETUSER default resetkeys ~job ~quorumlock:done:job ~quorumlock:[^d]*";
+    fleet[0].command(&words(rules)).unwrap();
+
+    let job = || {
+        output(
+            on_urls(&fleet.urls()),
+            run("job --once-per 36500d --quiet", &["echo", "ran"]),
+        )
+    };
+    for expected in ["ran\n", ""] {
+        let said = job();
+        assert_eq!((&*said.expect(0).out, &*said.err), (expected, ""));
+    }
+    output(on_urls(&fleet.urls()), words("forget job")).expect(0);
+    assert_eq!(job().expect(0).out, "ran\n");
+}
+
+#[test]
 #[ignore = "needs faketime"]
 fn an_ambiguous_start_is_refused_with_any_one_master_down() {
     let fleet = Fleet::start(3);

@@ -23,24 +23,31 @@ pub(super) fn failure(
     let message = format!(
         "\"{}\" was not run, because the period from {} is recorded. This is probably the next \
          period's start: that begins at {}, and `run` has not started the job for {}\n  \
-         hint: add {for_next}, on every host. The command then runs the job now\n  \
+         hint: add {for_next}. Do so on every host first, since one without it can repeat the job. \
+         Then run the job before {}, or that run takes the place of the next one\n  \
          hint: if this start is only a retry within the recorded period, add {for_same} instead",
         names::show(resource),
         dates::show(skip.period.start),
         dates::show(skip.period.end),
         show_briefly(idle),
+        dates::show(skip.period.end + middle(schedule, skip)),
     );
     Failure::new("ambiguous_start", Exit::Unavailable, message)
 }
 
-/// The options under which this start is due, and the one under which it stays a skip.
-fn options(schedule: &Schedule, skip: &Skip, zone: Option<&str>) -> (String, String) {
-    // A boundary in the middle is far from the starts on both sides. A month's offset must also fit
-    // February.
+/// An offset that puts the boundary far from the starts on both sides, in whole minutes.
+fn middle(schedule: &Schedule, skip: &Skip) -> Duration {
     let half = match schedule.fixed_length() {
         Some(length) => length / 2,
+        // A month's offset must also fit February.
         None => Duration::from_hours(14 * 24).min(skip.length() / 2),
     };
+    Duration::from_mins(half.as_secs() / 60)
+}
+
+/// The options under which this start is due, and the one under which it stays a skip.
+fn options(schedule: &Schedule, skip: &Skip, zone: Option<&str>) -> (String, String) {
+    let half = middle(schedule, skip);
     let offset = match half.as_secs() / 60 {
         minutes if minutes.is_multiple_of(24 * 60) => format!("`--offset {}d`", minutes / 24 / 60),
         minutes if minutes.is_multiple_of(60) => format!("`--offset {}h`", minutes / 60),

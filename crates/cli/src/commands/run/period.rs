@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use quorumlock::__private::{Skip, job_history, store_job_start};
 use quorumlock::any::{Guard, Lock};
-use quorumlock::{Job, Period};
+use quorumlock::{Answer, FaultKind, Job, MasterAnswer, Period};
 use serde_json::{Value, json};
 
 use super::boundary;
@@ -120,7 +120,15 @@ impl PeriodReport {
     /// Stores the time of this start for later [checks](Self::check_skip). A failure stops no job.
     pub(super) async fn store_start(&self, lock: &Lock, guard: Option<&Guard>) {
         let held = guard.filter(|_| !self.skipped);
-        if let Err(error) = store_job_start(lock, held, self.started).await {
+
+        // A user who may only skip, or only use the record's own key, would get the message every time.
+        let is_forbidden = |master: &MasterAnswer| {
+            matches!(master.answer(), Answer::Failed(fault)
+                if matches!(fault.kind(), FaultKind::NoPermission | FaultKind::ReadOnly))
+        };
+        if let Err(error) = store_job_start(lock, held, self.started).await
+            && !error.masters().iter().any(is_forbidden)
+        {
             render::complain(&format!("cannot store the time of this start: {error}"));
         }
     }
