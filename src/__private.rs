@@ -55,6 +55,15 @@ pub fn without_early_failure(mut lock: crate::any::Lock) -> crate::any::Lock {
     lock
 }
 
+/// Keeps drops from blocking after `close`. In Python, they would stop every thread.
+pub fn never_block_drops(locks: &crate::any::Locks) {
+    match locks {
+        crate::any::Locks::Redlock(redlock) => redlock.core().drop_wait.use_up(),
+        #[cfg(feature = "postgres")]
+        crate::any::Locks::Postgres(locks) => locks.never_block_drops(),
+    }
+}
+
 /// What is left of the quarantine, if that is the `fault`.
 pub fn quarantine_left(fault: &crate::Fault) -> Option<Duration> {
     Some(crate::sys::clock::now().until(fault.quarantine_end?))

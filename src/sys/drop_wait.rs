@@ -29,6 +29,12 @@ impl DropWait {
         self.sender.get_or_init(|| thread);
     }
 
+    /// Makes every later drop return at once.
+    pub(crate) fn use_up(&self) {
+        *lock(&self.spent_earlier) = DROP_BUDGET;
+        *lock(&self.spent_last) = DROP_BUDGET;
+    }
+
     /// Blocks until `release` completes or the budget is used up. `is_last` if no lock is held any more.
     ///
     /// A forked child must not call this: it has no sender, and a mutex may be locked for ever.
@@ -82,6 +88,14 @@ mod tests {
 
         drops.wait(true, pending::<()>());
         assert!(!waits(&drops, true));
+    }
+
+    #[test]
+    fn no_drop_waits_once_the_time_is_given_up() {
+        let drops = DropWait::default();
+        drops.set_sender(thread::spawn(|| ()).thread().id());
+        drops.use_up();
+        assert!(!waits(&drops, false) && !waits(&drops, true));
     }
 
     #[test]

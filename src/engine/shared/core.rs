@@ -58,7 +58,7 @@ pub(crate) struct Core {
     pub(in crate::engine) unlisted_holds: AtomicUsize,
     /// The locks that callers hold, of any kind.
     pub(in crate::engine) active_locks: AtomicUsize,
-    pub(in crate::engine) drop_wait: DropWait,
+    pub(crate) drop_wait: DropWait,
     #[cfg(feature = "testing")]
     pub(crate) held_locks: super::held_locks::HeldLocks,
     pub(in crate::engine) requests: UnboundedSender<Message>,

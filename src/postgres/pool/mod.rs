@@ -95,7 +95,7 @@ pub(super) struct Pool {
     max_idle: usize,
     cleanups: Cleanups,
     closed: SetOnce<()>,
-    drop_wait: DropWait,
+    pub(super) drop_wait: DropWait,
     process: u32,
     thread: OwnThread,
 }
