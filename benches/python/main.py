@@ -6,6 +6,7 @@ from pathlib import Path
 
 import callers
 import distant
+import instructions
 import lone
 import redis
 import steady
@@ -13,7 +14,13 @@ from harness import OURS, Report, import_other
 
 import quorumlock
 
-PARTS = {"lone": lone.run, "callers": callers.run, "distant": distant.run, "steady": steady.run}
+PARTS = {
+    "lone": lone.run,
+    "instructions": instructions.run,
+    "callers": callers.run,
+    "distant": distant.run,
+    "steady": steady.run,
+}
 
 
 def main() -> None:
@@ -26,7 +33,7 @@ def main() -> None:
         default=[],
         type=Path,
         metavar="FOLDER",
-        help="also measure the optimized build in this folder, in `lone` and `callers`",
+        help="also measure the optimized build in this folder, in the first three parts",
     )
     arguments = parser.parse_args()
     if unknown := set(arguments.parts) - set(PARTS):
