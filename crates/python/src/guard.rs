@@ -4,6 +4,7 @@ use crate::error::Failure;
 use crate::hints::with_arguments;
 use crate::operation::Operation;
 use crate::process::{ProcessLocal, is_exiting, runtime};
+use crate::request::from_seconds;
 use crate::status::unix_time;
 use pyo3::prelude::*;
 use quorumlock::__private::{Text, age_past_ttl, connection_limit, renew, show_resource};
@@ -138,7 +139,8 @@ impl Guard {
 
     /// Turns the watchdog on or off, and starts one extension, which fails only if the lock is lost.
     #[pyo3(signature = (*, watchdog, max_hold = None))]
-    fn renew(&self, watchdog: bool, max_hold: Option<Duration>) -> PyResult<Operation> {
+    fn renew(&self, watchdog: bool, max_hold: Option<f64>) -> PyResult<Operation> {
+        let max_hold = from_seconds(max_hold)?;
         let guard = Arc::clone(&self.inner);
         Ok(Operation::started(async move {
             renew(&guard, watchdog, max_hold).await;

@@ -11,7 +11,7 @@ use crate::status::Status;
 use pyo3::panic::PanicException;
 use pyo3::prelude::*;
 
-/// Converts one value of each type that crosses to or from Python. The request must have a duration.
+/// Converts one value of each type that crosses to or from Python. The request must have a period.
 #[pyfunction]
 pub(crate) fn initialize(
     py: Python<'_>,

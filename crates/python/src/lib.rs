@@ -1,13 +1,13 @@
 //! `quorumlock._native`: the library's futures, for the Python package to poll.
 //!
-//! The public API, its argument checks and all waiting are in `python/quorumlock`.
+//! The public API, its argument checks and the loops that wait are in `python/quorumlock`.
 //!
 //! Invariants:
 //! 1. Rust threads never call Python, so neither the GIL nor interpreter shutdown can block them.
 //! 2. No call runs Python code either: arguments, results and errors are built-in types. Python code
 //!    can give up the GIL, and at exit that ends a daemon thread by unwinding through our frames.
-//! 3. No call waits for a server, and only `Notifier::wait` releases the GIL. A mutex that only Python
-//!    threads take is therefore never locked during a fork. `initialize` keeps this true of PyO3.
+//! 3. Only the methods named `wait` block or release the GIL, and then hold no mutex. One that only
+//!    Python threads take is therefore never locked during a fork. `initialize` keeps this true of PyO3.
 
 mod acquisition;
 mod client;
@@ -41,7 +41,7 @@ mod _native {
         holder::Observer,
         initialize::initialize,
         notifier::Notifier,
-        operation::{Operation, sleep},
+        operation::{Operation, is_asleep, sleep},
         process::begin_exit,
         samples::{categories_warning, keep_samples, metrics, take_samples},
         settings::{

@@ -5,14 +5,17 @@ use crate::error::Failure;
 use crate::guard::{Guard, Job};
 use crate::resource::Resource;
 use crate::settings::With;
+use pyo3::exceptions::PyValueError;
+use pyo3::intern;
 use pyo3::prelude::*;
+use pyo3::types::PyDict;
 use quorumlock::any::{self, Lock, Locks};
 use quorumlock::{Election, Period, Schedule};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The attributes of a `quorumlock._options._request.Request`. `Redlock.lock` documents the options.
-#[derive(FromPyObject)]
+#[derive(Default)]
 pub(crate) struct Request {
     resources: Vec<Resource>,
     pub(crate) ttl: Option<Duration>,
@@ -20,7 +23,7 @@ pub(crate) struct Request {
     min_validity: Option<Duration>,
     max_hold: Option<Duration>,
     fenced: bool,
-    watchdog: bool,
+    watchdog: Option<bool>,
     shared: bool,
     permits: Option<usize>,
     label: Option<String>,
@@ -32,6 +35,46 @@ pub(crate) struct Request {
     at_most_once: bool,
     /// Whether the request is a candidacy in an election.
     campaign: bool,
+}
+
+impl FromPyObject<'_, '_> for Request {
+    type Error = PyErr;
+
+    /// Reads only the attributes that the instance has, since most requests set few options.
+    fn extract(object: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
+        let attributes = object.getattr(intern!(object.py(), "__dict__"))?;
+
+        let mut request = Self::default();
+        for (name, value) in attributes.cast::<PyDict>()? {
+            match name.extract()? {
+                "resources" => request.resources = value.extract()?,
+                "ttl" => request.ttl = from_seconds(value.extract()?)?,
+                "wait" => request.wait = from_seconds(value.extract()?)?,
+                "min_validity" => request.min_validity = from_seconds(value.extract()?)?,
+                "max_hold" => request.max_hold = from_seconds(value.extract()?)?,
+                "fenced" => request.fenced = value.extract()?,
+                "watchdog" => request.watchdog = value.extract()?,
+                "shared" => request.shared = value.extract()?,
+                "permits" => request.permits = value.extract()?,
+                "label" => request.label = value.extract()?,
+                "once_per" => request.once_per = value.extract()?,
+                "calendar" => request.calendar = value.extract()?,
+                "time_zone" => request.time_zone = value.extract()?,
+                "offset" => request.offset = value.extract()?,
+                "at_most_once" => request.at_most_once = value.extract()?,
+                "campaign" => request.campaign = value.extract()?,
+                _ => {} // Only Python uses it.
+            }
+        }
+        Ok(request)
+    }
+}
+
+/// Rounds to microseconds as a `timedelta` does, so that a TTL can equal the setting `max_ttl`.
+pub(crate) fn from_seconds(seconds: Option<f64>) -> PyResult<Option<Duration>> {
+    let rounded = seconds.map(|seconds| (seconds * 1e6).round_ties_even() / 1e6);
+    let duration = rounded.map(Duration::try_from_secs_f64).transpose();
+    duration.map_err(|error| PyValueError::new_err(error.to_string()))
 }
 
 impl Request {
@@ -96,7 +139,7 @@ impl Request {
             }
             _ => return Err(Failure::needs_redis("locking several resources")),
         };
-        if !self.watchdog {
+        if self.watchdog == Some(false) {
             let Lock::Redlock(redis) = lock else {
                 return Err(Failure::needs_redis("watchdog=False"));
             };

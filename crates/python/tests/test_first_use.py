@@ -103,6 +103,15 @@ for owner in [_native, *(it for it in vars(_native).values() if isinstance(it, t
             setattr(owner, name, watched(name, member))
 _native.Client = watched("Client", _native.Client)
 
+# `Operation.wait` releases the GIL on purpose, which would hide a release while it polls.
+def wait_in_steps(operation, milliseconds):
+    notifier = _native.Notifier()
+    if (ready := operation.poll(notifier, 0)) is None:
+        notifier.wait(milliseconds)
+    return ready
+
+_native.Operation.wait = wait_in_steps
+
 gc.disable()
 sys.setswitchinterval(0.0001)
 threading.Thread(target=rival, daemon=True).start()

@@ -8,7 +8,7 @@ from ._settings import Settings
 
 
 def initialize() -> None:
-    _native.initialize(Settings([]), Request("name", {"ttl": 1}))
+    _native.initialize(Settings([]), Request("name", {"once_per": 1}))
 
     # The first object, and the first argument that cannot be converted.
     _native.Notifier()

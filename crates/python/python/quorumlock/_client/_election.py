@@ -7,7 +7,7 @@ from .._backend._connection import Connection
 from .._errors import Holder, LockLost, holder_from_native
 from .._locks._lock import Lock
 from .._options._advisory import redis_name
-from .._options._arguments import Duration, Name
+from .._options._arguments import Duration, Name, wrong_type
 from .._options._request import LockOptions, Request
 from .._runtime._wait import wait, wait_async
 
@@ -54,7 +54,11 @@ class Election:
     ) -> Lock[int]:
         """Returns the lock whose holder leads. Its `fence` is the term, and releasing resigns."""
         options = LockOptions(label=label, ttl=ttl, wait=wait, on_loss=on_loss)
-        return Lock(self._connection, Request(self._name, options, campaign=True))
+        request = Request(self._name, options)
+        if request.label is None:
+            raise wrong_type("label", "str", None)
+        request.campaign = True
+        return Lock(self._connection, request)
 
     def leader(self) -> Holder | None:
         """Reads the current leader. This is a hint: only a held lock entitles a process to lead.

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, ParamSpec, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Literal, NamedTuple, ParamSpec, Self, TypeVar, Unpack, overload
 from uuid import UUID
 
 from .._backend import _settings
@@ -162,7 +162,8 @@ class Redlock:
             reentrant: Lets a block or decorated call nest in another with this option, if both run
                 in the same task, or outside a task in the same greenlet or thread.
         """
-        request = Request(resource, cast(LockOptions, options), offers_reentrancy=True)
+        request = Request(resource, options)
+        request.offers_reentrancy = True
         self._connection.check_backend(request)
         return Lock(self._connection, request)
 

@@ -17,6 +17,7 @@ from typing import Any, Self
 
 from .._errors import Error, LockLost, NoQuorum, from_native
 from .._native import Acquisition, Client, Guard, Notifier, Operation
+from .._options._advisory import Key
 from .._options._request import Request
 from .._runtime import _clock, _threads
 from .._runtime._wait import Dispatcher, wait_for_keys
@@ -51,11 +52,15 @@ class Health:
     def stop_probing(self) -> None:
         self._due = float("inf")
 
-    def probe(self, monitor: "Monitor", resource: bytes, now: float) -> None:
+    def probe(self, monitor: "Monitor", resources: list[Key], now: float) -> None:
         # A leader may take no other lock, whose grant would report that its key was put back.
         for notice in self._client.take_notices():
             log.warning("%s", notice)
-        if now >= self._due and (reading := self._client.faults(resource)):
+
+        # Any valid name serves to check the masters.
+        first = resources[0] if resources else b""
+        name = first if isinstance(first, bytes) else repr(first).encode()
+        if now >= self._due and (reading := self._client.faults(name)):
             self._due = now + PROBE_SECONDS
             monitor.when_ready(reading, self._report)
 
@@ -244,8 +249,8 @@ class Monitor(Dispatcher):
         super().__init__(Notifier())
         self.waits: dict[object, Wait] = {}
         self.watches: dict[Watch, None] = {}
-        # A resource of each client that was used since the last tick.
-        self._used: dict[Health, bytes] = {}
+        # The resources of one request of each client that was used since the last tick.
+        self._used: dict[Health, list[Key]] = {}
         self._mask = _threads.signal_mask()
         # The reports and callbacks in progress, for which `stop` waits.
         self._busy: set[object] = set()
@@ -259,7 +264,7 @@ class Monitor(Dispatcher):
         blocked: _hints.TaskRef | None = None,
     ) -> None:
         self.waits[acquisition] = Wait(acquisition, request, health, _clock.monotonic(), blocked)
-        self._used[health] = request.first
+        self._used[health] = request.resources
 
     def with_hints(self, refusal: Error, wait: Wait) -> Error:
         """Adds the remedies to the error of a caller that may be waiting for itself."""
@@ -327,13 +332,13 @@ class Monitor(Dispatcher):
         queues: dict[object, list[Wait]] = {}
         for wait in self.waits.copy().values():
             if wait.health:
-                used[wait.health] = wait.request.first
+                used[wait.health] = wait.request.resources
             queues.setdefault((wait.health, wait.request.names), []).append(wait)
         for watch in self.watches.copy():
-            used[watch.health] = watch.request.first
+            used[watch.health] = watch.request.resources
             watch.tick(now)
-        for health, resource in used.copy().items():
-            health.probe(self, resource, now)
+        for health, resources in used.copy().items():
+            health.probe(self, resources, now)
         for queue in queues.values():
             _log_long_wait(queue, now)
         _reporter.start()  # In case the process had no thread to spare.

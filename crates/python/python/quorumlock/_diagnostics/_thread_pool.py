@@ -6,7 +6,6 @@ Once waiters occupy all threads, the holder gets none, and the watchdog extends 
 
 import sys
 import warnings
-from datetime import timedelta
 from types import FrameType
 
 from .._options._request import Request
@@ -19,7 +18,7 @@ _MESSAGE = (
 
 def warn_if_in_dependency(request: Request) -> None:
     """Warns at the caller's caller, if a pool thread was given a context manager to enter."""
-    if "fastapi" not in sys.modules or request.wait == timedelta(0):
+    if "fastapi" not in sys.modules or request.wait == 0:
         return
     frame: FrameType = sys._getframe()
     while caller := frame.f_back:

@@ -80,7 +80,7 @@ class Nest:
         self.watch = watch
         self.cancellation = Cancellation()
         limits = (_DEFAULT_TTL, settings.max_ttl, settings.next_max_ttl)
-        self._ttl = watch.request.ttl or min(filter(None, limits))
+        self._ttl = timedelta(0, watch.request.ttl or 0) or min(filter(None, limits))
         self._keys: list[tuple[Scope, Key]] = []
         self._shares: list[weakref.ref[_Share]] = []
         # Any thread can leave a block, and so can a signal handler or a destructor on this one.
@@ -114,14 +114,14 @@ class Nest:
             error.add_note("quorumlock: leave all of its blocks before you take the lock again")
             raise error
 
-        least = request.min_validity or timedelta(0)
+        least = timedelta(0, request.min_validity or 0)
         if not set(request.resources) <= set(outer.resources):
             problem = "is held only in part, or as several locks; lock the whole set first"
         elif outer.shared and not request.shared:
             problem = "cannot upgrade a shared lock; leave that first"
         elif request.fenced and not outer.fenced:
             problem = "needs a fencing token, but the outer lock is not fenced"
-        elif least >= self._ttl or (request.ttl and request.ttl > self._ttl):
+        elif least >= self._ttl or timedelta(0, request.ttl or 0) > self._ttl:
             seconds = self._ttl.total_seconds()
             problem = f"needs a longer TTL than that of the outer lock, {seconds:g} s"
         elif least and guard.remaining() <= least.total_seconds():
@@ -165,6 +165,8 @@ class _Departure:
 
     def poll(self, *_: object) -> tuple[None, Failure | None]:
         return None, self.loss
+
+    wait = poll
 
     def close(self) -> None:
         pass

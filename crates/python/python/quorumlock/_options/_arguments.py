@@ -15,14 +15,18 @@ def wrong_type(argument: str, expected: str, value: object) -> TypeError:
     return TypeError(f"{argument} must be {expected}, not {type(value).__name__}")
 
 
-def duration(argument: str, value: Duration) -> timedelta:
-    if isinstance(value, timedelta):
+def seconds(argument: str, value: Duration) -> float:
+    if type(value) is bool or not isinstance(value, (int, float)):
+        if not isinstance(value, timedelta):
+            raise wrong_type(argument, "a number of seconds or a timedelta", value)
         value = value.total_seconds()
-    elif isinstance(value, bool) or not isinstance(value, (int, float)):
-        raise wrong_type(argument, "a number of seconds or a timedelta", value)
     if not 0 <= value <= _MAX_SECONDS:
         raise InvalidArgument(f"{argument} must be between 0 and 100 years, not {value} seconds")
-    return timedelta(0, value)
+    return float(value)
+
+
+def duration(argument: str, value: Duration) -> timedelta:
+    return timedelta(0, seconds(argument, value))
 
 
 def optional_duration(argument: str, value: Duration | None) -> timedelta | None:
@@ -32,7 +36,7 @@ def optional_duration(argument: str, value: Duration | None) -> timedelta | None
 def name(argument: str, value: Name) -> bytes:
     if isinstance(value, str):
         # Names from `sys.argv` or `os.listdir` get their original bytes, as in the command.
-        return value.encode(errors="surrogateescape")
+        return value.encode("utf-8", "surrogateescape")
     if isinstance(value, bytes):
         return value
     raise wrong_type(argument, "str or bytes", value)

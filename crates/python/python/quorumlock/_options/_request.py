@@ -3,7 +3,7 @@
 import copy
 import inspect
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from datetime import time, timedelta
 from typing import Any, Literal, Self, TypedDict, get_args
 from zoneinfo import ZoneInfo
@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 from .._errors import InvalidArgument, LockLost
 from .._stack import _callers
 from ._advisory import AdvisoryKey, Key, Resource, key_of, wrong_resource
-from ._arguments import Duration, Name, flag, integer, name, optional_duration, wrong_type
+from ._arguments import Duration, duration, flag, integer, name, seconds, wrong_type
 
 Resources = Resource | Iterable[Resource]
 Calendar = Literal["minute", "hour", "hourly", "day", "daily", "week", "weekly", "month", "monthly"]
@@ -43,12 +43,17 @@ class LockOptions(OtherOptions, total=False):
 
 
 class Request:
-    """Checked options, whose attributes the native module reads."""
+    """Checked options. The native module reads those that are set, and has the same defaults.
 
-    ttl: timedelta | None = None
-    wait: timedelta | None = None
-    max_hold: timedelta | None = None
-    min_validity: timedelta | None = None
+    Every use of a lock makes a request, so only the options that are given cost time.
+    """
+
+    # In seconds, since a `timedelta` is slow to create and to read.
+    ttl: float | None = None
+    wait: float | None = None
+    max_hold: float | None = None
+    min_validity: float | None = None
+
     fenced: bool = False
     watchdog: bool = True
     on_loss: Callable[[LockLost], object] | None = None
@@ -62,55 +67,53 @@ class Request:
     time_zone: str | None = None
     at_most_once: bool = False
     reentrant: bool = False
-    could_nest: bool = False
 
-    def __init__(
-        self,
-        resources: Resources,
-        options: LockOptions,
-        *,
-        campaign: bool = False,
-        offers_reentrancy: bool = False,
-    ) -> None:
-        # Every use of a lock makes a request, so only the options that are given cost time.
-        for option, value in options.items():
+    is_periodic = False
+    # Whether it is a candidacy in an election.
+    campaign = False
+    # Whether it comes from a method that has the option `reentrant`.
+    offers_reentrancy = False
+
+    def __init__(self, resources: Resources, options: Mapping[str, object]) -> None:
+        for option in options:
             if option not in _CHECKS:
                 known = ", ".join(LockOptions.__annotations__)
                 raise TypeError(f"unknown option {option!r}; the options are {known}")
-            setattr(self, option, _CHECKS[option](option, value))
+            if (value := options[option]) is not None or _CHECKS[option] is flag:
+                setattr(self, option, _CHECKS[option](option, value))
 
-        if isinstance(resources, Name):
+        if isinstance(resources, (str, bytes)):
             self.names: tuple[Resource, ...] = (resources,)
             self.resources: list[Key] = [name("a resource", resources)]
         else:
             self.names = _members(resources)
             self.resources = [key_of("a resource", each) for each in self.names]
 
-        # The name that the monitor reads to check the masters' health. Any valid one serves.
-        first = self.resources[0] if self.resources else b""
-        self.first = first if isinstance(first, bytes) else repr(first).encode()
+        if not _INTERDEPENDENT.isdisjoint(options):
+            self._combine(options.get("once_per"))
 
-        self.campaign = campaign
-        if campaign and self.label is None:
-            raise wrong_type("label", "str", None)
-
-        length = options.get("once_per")
-        if isinstance(length, str):
-            self.calendar = length
-        self.is_periodic = length is not None
+    def _combine(self, once_per: object) -> None:
+        """Checks the options of `_INTERDEPENDENT` against the others."""
+        if isinstance(once_per, str):
+            self.calendar = once_per
+        self.is_periodic = once_per is not None
         if not self.is_periodic:
             if self.offset or self.at_most_once or self.time_zone is not None:
                 raise InvalidArgument("offset, time_zone and at_most_once need once_per")
         elif self.shared or self.permits or len(self.names) > 1:
             raise InvalidArgument("once_per needs an exclusive lock on one resource")
 
-        self.could_nest = offers_reentrancy and not self.is_periodic and self.permits is None
         if self.reentrant and (self.is_periodic or self.permits):
             raise InvalidArgument("reentrant cannot be combined with once_per or permits")
 
     def __str__(self) -> str:
         more = len(self.names) - 1
         return f"{self.names[0]!r:.200}" + (f" and {more} more" if more else "")
+
+    @property
+    def could_nest(self) -> bool:
+        """Whether the caller could have made it reentrant."""
+        return self.offers_reentrancy and not self.is_periodic and self.permits is None
 
     @property
     def can_outlast_block(self) -> bool:
@@ -145,27 +148,26 @@ def _members(resources: AdvisoryKey | Iterable[Resource]) -> tuple[Resource, ...
 
 
 def _callback(option: str, value: object) -> object:
-    if value is not None and (not callable(value) or inspect.iscoroutinefunction(value)):
+    if not callable(value) or inspect.iscoroutinefunction(value):
         raise wrong_type(option, "a function that is not async", value)
     return value
 
 
-def _permits(option: str, value: int | None) -> int | None:
-    return None if value is None else integer(option, value, 1, 256)
+def _permits(option: str, value: int) -> int:
+    return integer(option, value, 1, 256)
 
 
-def _label(option: str, value: str | None) -> str | None:
-    if isinstance(value, str):
-        value.encode()  # Raises a ValueError for a lone surrogate.
-    elif value is not None:
+def _label(option: str, value: str) -> str:
+    if not isinstance(value, str):
         raise wrong_type(option, "str", value)
+    value.encode()  # Raises a ValueError for a lone surrogate.
     return value
 
 
-def _period_length(option: str, value: Duration | str | None) -> timedelta | None:
+def _period_length(option: str, value: Duration | str) -> timedelta | None:
     """A calendar period has no fixed length."""
     if not isinstance(value, str):
-        return optional_duration(option, value)
+        return duration(option, value)
     if value not in get_args(Calendar):
         raise InvalidArgument(
             f"{option} must be 'day', 'week', 'month', seconds or a timedelta, not {value!r}"
@@ -173,9 +175,9 @@ def _period_length(option: str, value: Duration | str | None) -> timedelta | Non
     return None
 
 
-def _offset(option: str, offset: Duration | time | str | None) -> timedelta | None:
+def _offset(option: str, offset: Duration | time | str) -> timedelta:
     if not isinstance(offset, time | str):
-        return optional_duration(option, offset)
+        return duration(option, offset)
     match = re.fullmatch(r"([0-9]{1,3}):([0-5][0-9])(?::([0-5][0-9]))?", str(offset).strip())
     if not match:
         raise InvalidArgument(
@@ -186,22 +188,24 @@ def _offset(option: str, offset: Duration | time | str | None) -> timedelta | No
     return timedelta(hours=hours, minutes=minutes, seconds=seconds)
 
 
-def _zone_name(option: str, zone: str | ZoneInfo | None) -> str | None:
+def _zone_name(option: str, zone: str | ZoneInfo) -> str:
     if isinstance(zone, ZoneInfo) and zone.key:
         return zone.key
-    if isinstance(zone, str):
-        zone.encode()  # Raises a ValueError for a lone surrogate.
-    elif zone is not None:
+    if not isinstance(zone, str):
         raise wrong_type(option, "a name such as 'Europe/Berlin', or a ZoneInfo with one", zone)
+    zone.encode()  # Raises a ValueError for a lone surrogate.
     return zone
 
 
+_INTERDEPENDENT = frozenset(["once_per", "offset", "time_zone", "at_most_once", "reentrant"])
+
 # Each takes the name and the value of an option, and returns the attribute of that name.
+# `None` stands for an omitted option, unless that is a flag.
 _CHECKS: dict[str, Callable[[str, Any], object]] = {
-    "ttl": optional_duration,
-    "wait": optional_duration,
-    "max_hold": optional_duration,
-    "min_validity": optional_duration,
+    "ttl": seconds,
+    "wait": seconds,
+    "max_hold": seconds,
+    "min_validity": seconds,
     "fenced": flag,
     "watchdog": flag,
     "on_loss": _callback,

@@ -6,7 +6,7 @@ of whatever was interrupted. A native call there may hold a mutex, which it will
 
 import sys
 
-from ._wait import sleep_until_notified
+from .._native import is_asleep
 
 
 def has_interrupted_package() -> bool:
@@ -16,6 +16,6 @@ def has_interrupted_package() -> bool:
         return False
 
     # A standby spends its life there, with no mutex of a client.
-    if interrupted.f_code is sleep_until_notified.__code__:
+    if is_asleep():
         return False
     return str(interrupted.f_globals.get("__name__")).startswith("quorumlock.")

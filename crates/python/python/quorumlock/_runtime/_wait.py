@@ -43,19 +43,14 @@ def wait(operation: Operation[T]) -> T:
     try:
         if greenlets := _greenlet_dispatcher():
             return greenlets.wait(operation)
-        notifier = Notifier()
-        while (ready := operation.poll(notifier, 0)) is None:
-            sleep_until_notified(notifier)
+
+        limit = _MAIN_THREAD_MS
+        while (ready := operation.wait(limit)) is None:
+            if threading.get_ident() != threading.main_thread().ident:
+                limit = _OTHER_THREAD_MS
         return unwrap(ready)
     finally:
         operation.close()
-
-
-def sleep_until_notified(notifier: Notifier) -> None:
-    limit = _MAIN_THREAD_MS
-    while not notifier.wait(limit):
-        if threading.get_ident() != threading.main_thread().ident:
-            limit = _OTHER_THREAD_MS
 
 
 class Dispatcher:

@@ -118,6 +118,12 @@ class _Joined:
         validities = [value for value, _ in self._results if isinstance(value, float)]
         return min(validities, default=None), next(iter(failures), None)
 
+    def wait(self, milliseconds: int) -> tuple[Any, Failure | None] | None:
+        notifier = Notifier()
+        if (ready := self.poll(notifier, 0)) is None:
+            notifier.wait(milliseconds)
+        return ready
+
     def close(self) -> None:
         for operation in self._pending:
             operation.close()

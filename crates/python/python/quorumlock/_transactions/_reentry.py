@@ -6,7 +6,6 @@ cannot serve it is released first, which is what its block would have done witho
 
 import contextlib
 from collections.abc import Generator
-from datetime import timedelta
 from typing import Any, Self, cast
 
 from .._backend._connection import Connection
@@ -142,8 +141,8 @@ class Reentry:
     def _request_for(self, resources: list[Any]) -> Request:
         part = self._request.only(resources)
         if part.wait:
-            waited = timedelta(seconds=_clock.monotonic() - self._began)
-            part.wait = max(part.wait - waited, timedelta(0))
+            waited = _clock.monotonic() - self._began
+            part.wait = max(part.wait - waited, 0)
         return part
 
 

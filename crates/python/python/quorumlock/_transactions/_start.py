@@ -1,7 +1,6 @@
 """Starts and awaits an acquisition, with regard for the locks that this process keeps."""
 
 from collections.abc import Awaitable
-from datetime import timedelta
 
 from .._backend._connection import Connection
 from .._diagnostics._hints import is_other_task_of_loop, running_task
@@ -13,7 +12,7 @@ from ._reentry import Reentry
 Started = Acquisition[Guard] | Reentry
 
 # For a commit that a thread has already begun. No other can begin while the loop is blocked.
-_WAIT_ON_LOOP = timedelta(milliseconds=100)
+_LOOP_SECONDS = 0.1
 
 
 def start(connection: Connection, request: Request, *, is_blocking: bool) -> Started:
@@ -28,7 +27,7 @@ def start(connection: Connection, request: Request, *, is_blocking: bool) -> Sta
         if any(is_other_task_of_loop(rival.task, task) for rival in rivals):
             request = request.only(request.resources)
             request.wait = (
-                _WAIT_ON_LOOP if request.wait is None else min(request.wait, _WAIT_ON_LOOP)
+                _LOOP_SECONDS if request.wait is None else min(request.wait, _LOOP_SECONDS)
             )
     return connection.acquire(request)
 
