@@ -11,12 +11,12 @@ from datetime import timedelta
 from typing import TypeVar
 
 from .. import _native
-from .._diagnostics import _hints, _monitor, _reporter
+from .._diagnostics import _monitor, _reporter
 from .._errors import Closed, InvalidArgument, Unavailable
-from .._options._advisory import AdvisoryKey
 from .._options._request import Request
 from .._runtime import _clock, _shutdown
 from .._runtime._wait import wait, wait_async
+from .._stack._callers import running_task
 from . import _sqlalchemy_url
 from ._credentials import Credentials
 from ._settings import Settings
@@ -83,10 +83,8 @@ class Connection:
 
     def check_backend(self, request: Request) -> None:
         """Refuses an advisory key on Redis, even while in-memory masters stand in for that."""
-        key = request.resources[0] if request.resources else None  # A set cannot have one.
-        if isinstance(key, AdvisoryKey) and not (
-            self.settings.is_postgres or self.settings.in_memory
-        ):
+        key = request.resources[0] if request.resources else b""  # A set cannot have one.
+        if not (isinstance(key, bytes) or self._is_postgres or self.settings.in_memory):
             raise InvalidArgument(f"{key} needs PostgreSQL; on Redis masters, lock a name")
 
     def wait(self, operation: _native.Operation[T]) -> T:
@@ -102,7 +100,7 @@ class Connection:
         """Waits for an acquisition, which is logged if it takes long."""
         monitor = _monitor.monitor()
         try:
-            monitor.begin_wait(acquisition, request, self.health, _hints.running_task())
+            monitor.begin_wait(acquisition, request, self.health, running_task())
             return self.wait(acquisition.operation)
         except Unavailable as refusal:
             monitor.with_hints(refusal, monitor.waits[acquisition])

@@ -1,14 +1,10 @@
 """Chooses the advice for a request that is refused because its own client holds the lock."""
 
-import asyncio
-import weakref
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
 from .._options._request import Request
-
-# Weak, so that a lock does not keep an abandoned task alive.
-TaskRef = weakref.ref[asyncio.Task[Any]]
+from .._stack._callers import TaskRef
 
 _BLOCKED_LOOP = (
     "use `async with` or `acquire_async`: another task of this event loop took the lock, and"
@@ -34,13 +30,6 @@ class Hold(Protocol):
     request: Request
     task: TaskRef | None
     is_kept: bool
-
-
-def running_task() -> TaskRef | None:
-    # Every acquisition asks. Outside a loop, `current_task` alone would cost it an exception.
-    loop = asyncio._get_running_loop()
-    task = asyncio.current_task(loop) if loop else None
-    return weakref.ref(task) if task else None
 
 
 def for_own_lock(request: Request, blocked: TaskRef | None, holds: Sequence[Hold]) -> list[str]:

@@ -21,6 +21,7 @@ from .._options._advisory import Key
 from .._options._request import Request
 from .._runtime import _clock, _threads
 from .._runtime._wait import Dispatcher, wait_for_keys
+from .._stack._callers import TaskRef, running_task
 from . import _hints, _reporter
 
 log = logging.getLogger("quorumlock")
@@ -114,7 +115,7 @@ class Wait:
     health: Health | None
     began: float
     # The task in which the wait is synchronous, and so blocks the event loop.
-    blocked: _hints.TaskRef | None = None
+    blocked: TaskRef | None = None
     logged_after: float = 0.0
 
 
@@ -154,7 +155,7 @@ class Watch:
 
     def __init__(self, guard: Guard, request: Request, health: Health) -> None:
         self.guard, self.request, self.health = guard, request, health
-        self.task = _hints.running_task()
+        self.task = running_task()
         # One entry for each block that is inside the lock.
         self.on_loss = [request.on_loss]
         self._monitor = monitor()
@@ -190,8 +191,12 @@ class Watch:
         if self._ended:  # Last: until then, the lock's end calls this again.
             self._monitor.close(self._ended)
 
+    def is_inherited(self) -> bool:
+        """Whether this is a forked child of the process that acquired the lock."""
+        return self._monitor.pid != os.getpid()
+
     def report(self, loss: LockLost) -> None:
-        if self._monitor.pid != os.getpid():
+        if self.is_inherited():
             return  # The parent still has the lock.
         try:
             self._unreported.pop()
@@ -261,7 +266,7 @@ class Monitor(Dispatcher):
         acquisition: Acquisition[object],
         request: Request,
         health: Health,
-        blocked: _hints.TaskRef | None = None,
+        blocked: TaskRef | None = None,
     ) -> None:
         self.waits[acquisition] = Wait(acquisition, request, health, _clock.monotonic(), blocked)
         self._used[health] = request.resources

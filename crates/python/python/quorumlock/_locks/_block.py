@@ -5,7 +5,6 @@
 
 import asyncio
 import contextlib
-import os
 import weakref
 from collections.abc import Coroutine
 from typing import Any
@@ -21,10 +20,10 @@ from ._held import Cancellation, Held
 class Block:
     """One use of a lock as a context manager."""
 
+    _interrupt: "_Interrupt | None" = None
+
     def __init__(self, held: Held[Any]) -> None:
         self.held = held
-        self._pid = os.getpid()
-        self._interrupt: _Interrupt | None = None
 
     def cancel_on_loss(self, task: asyncio.Task[object]) -> None:
         self._interrupt = _Interrupt(task, self.held)
@@ -38,14 +37,17 @@ class Block:
         self.held._abandon()
         self.stop_cancelling()  # A lock that is lost already must not cancel the task later.
 
-    def leave(self, raised: BaseException | None) -> None:
+    def leave(self, kind: object, raised: BaseException | None, traceback: object) -> None:
         release, raised = self._start_release(raised)
         try:
-            _log_unrecorded(wait(release))
+            if unrecorded := wait(release):
+                log.warning("%s", unrecorded)
         except Error as error:
             self._report(error, raised)
 
-    def leave_async(self, raised: BaseException | None) -> Coroutine[Any, Any, None]:
+    def leave_async(
+        self, kind: object, raised: BaseException | None, traceback: object
+    ) -> Coroutine[Any, Any, None]:
         """Starts the release at once, since the task may be interrupted before it awaits."""
         cancelled = self.stop_cancelling()
         release, raised = self._start_release(raised)
@@ -58,8 +60,8 @@ class Block:
             if isinstance(raised, GeneratorExit):  # A coroutine that is closed must not suspend.
                 if loss := self.held._loss():
                     raise from_native(loss)
-            else:
-                _log_unrecorded(await wait_async(release))
+            elif unrecorded := await wait_async(release):
+                log.warning("%s", unrecorded)
         except Error as error:
             self._report(error, raised)
 
@@ -69,11 +71,16 @@ class Block:
         """Returns the release and `raised`, in which the job's own `sys.exit(0)` counts as `None`.
 
         Such an exit is a success: a loss is still raised, and a periodic job is recorded.
+        The release's value says why such a job could not be recorded, if that happened.
         """
         try:
-            if raised is not None and self._pid == os.getpid() and is_own_success(raised):
+            if (
+                raised is not None
+                and is_own_success(raised)
+                and not self.held._watch.is_inherited()
+            ):
                 raised = None
-            finished = self.held._is_finished(raised)
+            finished = raised is None or self.held._is_finished(raised)
             return self.held._start_release(finished=finished, may_keep=True), raised
         except BaseException:
             self.held._abandon()
@@ -91,12 +98,6 @@ class Block:
         if not isinstance(raised, LockLost):
             with contextlib.suppress(AttributeError, TypeError):  # It may be immutable.
                 raised.add_note(f"quorumlock: {error}")
-
-
-def _log_unrecorded(cause: str | None) -> None:
-    """Logs why a finished periodic job could not be recorded, if that happened."""
-    if cause:
-        log.warning("%s", cause)
 
 
 class _Interrupt:

@@ -45,13 +45,13 @@ class Held(Generic[Fence]):
     # The error of the latest release that was refused.
     _refusal: RuntimeError | None = None
 
-    def __init__(self, watch: Watch, *, in_block: bool) -> None:
+    def __init__(self, watch: Watch, tether: object = None) -> None:
         self._guard, self._watch = watch.guard, watch
         self.resources: tuple[HeldResource, ...] = watch.request.names
         # The tether releases the lock when it is deallocated. That suits a block that can no
-        # longer be left, but a lock from `acquire` may still be in use.
-        self._tether = watch.guard.tether() if in_block else None
-        watch.start(self, in_block=in_block)
+        # longer be left, but a lock from `acquire` may still be in use, and has none.
+        self._tether = tether
+        watch.start(self, in_block=tether is not None)
 
     def __repr__(self) -> str:
         return f"<quorumlock.Held {self.resources!r}, remaining={self.remaining:.3f}>"
@@ -165,13 +165,11 @@ class Held(Generic[Fence]):
             )
             raise self._refusal
 
-    def _is_finished(self, raised: BaseException | None) -> bool:
+    def _is_finished(self, raised: BaseException) -> bool:
         """Whether a block that ends with `raised` has done its work.
 
         A release says that it has. Otherwise one in `finally` would make every host repeat the job.
         """
-        if raised is None:
-            return True
         return raised.__context__ is None and raised is self._refusal
 
     def _loss(self) -> Failure | None:
@@ -182,8 +180,9 @@ class Held(Generic[Fence]):
         return True
 
     def _take_tether(self) -> object:
-        """Returns what a `with` statement must keep for as long as it runs."""
-        return self._guard.tether()
+        """Hands over what a `with` statement must keep for as long as it runs."""
+        tether, self._tether = self._tether, None
+        return tether
 
     def _abandon(self) -> None:
         self._guard.abandon()

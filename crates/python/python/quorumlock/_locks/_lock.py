@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import sys
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
@@ -49,7 +50,7 @@ class Lock(Generic[Fence]):
         self._connection = connection
         self._request = request
         # The blocks entered by calling `__enter__`, as `ExitStack` does, with their thread or task.
-        # The block of a `with` statement is stored on the statement; see `_statement`.
+        # A `with` statement leaves its block without calling `__exit__`; see `_statement`.
         self._blocks: list[tuple[object, Block]] = []
 
     def __repr__(self) -> str:
@@ -124,11 +125,11 @@ class Lock(Generic[Fence]):
                 block.held.check()
                 result = call_under(self, block.held, function, args, kwargs)
             except BaseException as error:
-                block.leave(error)
+                block.leave(*sys.exc_info())
                 if isinstance(error, StopIteration):  # A future cannot carry it.
                     raise RuntimeError("the function raised StopIteration") from error
                 raise
-            block.leave(None)
+            block.leave(None, None, None)
             return result
 
         # In a shared pool, the holder could queue behind threads that wait for its lock.
@@ -155,16 +156,20 @@ class Lock(Generic[Fence]):
         return decorated
 
     def __enter__(self) -> Held[Fence]:
-        statement, scope = self._begin(), self._scope()
+        connection, request = self._connection, self._request
+        if (statement := _statement.starting(self)) is None:
+            self._refuse_second_permit()
+
+        scope = _nesting.scope_of(connection.client) if request.reentrant else None
         if scope and (nested := self._nest(scope, statement, task=None)):
             return nested
 
-        warn_if_in_dependency(self._request)
-        acquisition = start(self._connection, self._request, is_blocking=True)
+        warn_if_in_dependency(request)
+        acquisition = start(connection, request, is_blocking=True)
         block = None
         try:
-            block = self._block(finish(acquisition, self._connection, self._request))
-            return self._enter(block, statement, scope)
+            block = self._block(finish(acquisition, connection, request))
+            return self._enter(block, statement, scope, task=None)
         except BaseException:
             acquisition.abandon()
             if block:
@@ -172,31 +177,25 @@ class Lock(Generic[Fence]):
             raise
 
     @_statement.exit_method
-    def __exit__(
-        self,
-        kind: object,
-        raised: BaseException | None,
-        traceback: object,
-        *,
-        block: Block | None = None,
-    ) -> None:
-        (block or self._leave()).leave(raised)
+    def __exit__(self, kind: object, raised: BaseException | None, traceback: object) -> None:
+        self._leave().leave(kind, raised, traceback)
 
     async def __aenter__(self) -> Held[Fence]:
-        statement, task = self._begin(), asyncio.current_task()
-        if task is None:
+        connection, request = self._connection, self._request
+        if (statement := _statement.starting(self)) is None:
+            self._refuse_second_permit()
+        if (task := asyncio.current_task()) is None:
             raise RuntimeError("`async with` on a lock needs an asyncio task")
-        scope = self._scope()
+
+        scope = _nesting.scope_of(connection.client) if request.reentrant else None
         if scope and (nested := self._nest(scope, statement, task)):
             return nested
 
-        acquisition = start(self._connection, self._request, is_blocking=False)
+        acquisition = start(connection, request, is_blocking=False)
         block = None
         try:
-            guard = await finish_async(acquisition, self._connection, self._request)
-            block = self._block(guard)
-            block.cancel_on_loss(task)
-            return self._enter(block, statement, scope)
+            block = self._block(await finish_async(acquisition, connection, request))
+            return self._enter(block, statement, scope, task)
         except BaseException:
             acquisition.abandon()
             if block:
@@ -205,18 +204,9 @@ class Lock(Generic[Fence]):
 
     @_statement.exit_method
     def __aexit__(
-        self,
-        kind: object,
-        raised: BaseException | None,
-        traceback: object,
-        *,
-        block: Block | None = None,
+        self, kind: object, raised: BaseException | None, traceback: object
     ) -> Coroutine[Any, Any, None]:
-        return (block or self._leave()).leave_async(raised)
-
-    def _scope(self) -> Scope | None:
-        """Identifies the locks in which this request can nest, if it is reentrant."""
-        return _nesting.scope_of(self._connection.client) if self._request.reentrant else None
+        return self._leave().leave_async(kind, raised, traceback)
 
     def _nest(
         self,
@@ -224,7 +214,7 @@ class Lock(Generic[Fence]):
         statement: _statement.Statement | None,
         task: asyncio.Task[object] | None,
     ) -> Held[Fence] | None:
-        """Enters a lock that the caller holds already, if any. Its loss cancels `task`."""
+        """Enters a lock that the caller holds already, if any."""
         if not (nest := _nesting.find(scope, self._request)):
             return None
 
@@ -233,9 +223,7 @@ class Lock(Generic[Fence]):
         try:
             if not held._join():
                 return None
-            if task:
-                block.cancel_on_loss(task)
-            return self._enter(block, statement, scope=None)
+            return self._enter(block, statement, scope=None, task=task)
         except BaseException:
             block.abandon()
             raise
@@ -247,7 +235,7 @@ class Lock(Generic[Fence]):
             watch.recorder = Recorder(self._connection)
 
         if not self._request.reentrant:
-            return self._block_type(Held(watch, in_block=True))
+            return self._block_type(Held(watch, guard.tether()))
 
         nest = Nest(watch, self._connection.active_settings)
         held: NestedHeld[Fence] = NestedHeld(nest, self._request)
@@ -260,7 +248,7 @@ class Lock(Generic[Fence]):
         if self._request.watchdog:
             # A new lock's validity is about its TTL, whichever setting or server has capped that.
             watch.grace = guard.remaining()
-        return Held(watch, in_block=False)
+        return Held(watch)
 
     def _watch(self, guard: Guard) -> Watch:
         for notice in guard.take_notices():
@@ -275,28 +263,32 @@ class Lock(Generic[Fence]):
         if self._request.is_periodic:
             raise InvalidArgument("once_per must see whether the work succeeds; use `with`")
 
-    def _begin(self) -> _statement.Statement | None:
-        """Returns the `with` statement that is entering the lock, or `None` for a direct call.
-
-        Direct calls cannot nest on a semaphore: an exit could release the other block's permit.
-        """
-        statement = _statement.starting(self)
-        if statement is None and self._request.permits is not None:
+    def _refuse_second_permit(self) -> None:
+        """Direct calls cannot nest on a semaphore: an exit could release the other's permit."""
+        if self._request.permits is not None:
             if any(owner == _owner() for owner, _ in self._blocks.copy()):
                 raise RuntimeError("this thread or task is inside the lock; call lock() per block")
-        return statement
 
     def _enter(
-        self, block: Block, statement: _statement.Statement | None, scope: Scope | None
+        self,
+        block: Block,
+        statement: _statement.Statement | None,
+        scope: Scope | None,
+        task: asyncio.Task[object] | None,
     ) -> Held[Fence]:
+        """Only `async with` has a `task`, which a loss cancels."""
+        if task:
+            block.cancel_on_loss(task)
         if scope and isinstance(block.held, NestedHeld):
             block.held._offer(scope)
         if self._request.is_periodic:
             block.held.check()  # After a pause, another host may have run the job.
+
         if statement is None:
             self._blocks.append((_owner(), block))
         else:
-            _statement.attach(statement, block, block.held._take_tether())
+            leave = block.leave_async if task else block.leave
+            _statement.attach(statement, leave, block.held._take_tether())
         return block.held
 
     def _leave(self) -> Block:

@@ -181,8 +181,8 @@ class NestedHeld(Held[Fence]):
         self._nest, self._request = nest, request
         self._cancellation = nest.cancellation
         # This object keeps the share until a `with` statement takes it.
-        self._kept: _Share | None = _Share(None)
-        self._share = weakref.ref(self._kept)
+        self._tether = share = _Share(None)
+        self._share = weakref.ref(share)
         self._departure: _Departure | None = None
 
     def _offer(self, scope: Scope) -> None:
@@ -191,10 +191,11 @@ class NestedHeld(Held[Fence]):
 
     def _join(self, tether: Tether | None = None) -> bool:
         """The first block brings the tether. Returns `False` if the lock has just been released."""
-        assert self._kept
-        self._kept.tether = tether
+        share = self._share()
+        assert share
+        share.tether = tether
         self._watch.on_loss.append(self._request.on_loss)
-        return self._nest.add(self._kept)
+        return self._nest.add(share)
 
     @property
     def fences(self) -> dict[HeldResource, int]:
@@ -216,10 +217,6 @@ class NestedHeld(Held[Fence]):
 
     def _is_inside(self) -> bool:
         return not self._departure and self._share() is not None
-
-    def _take_tether(self) -> object:
-        share, self._kept = self._kept, None
-        return share
 
     def _start_extension(self, span: Duration) -> Operation[float]:
         if self._departure:

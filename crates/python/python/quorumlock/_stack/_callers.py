@@ -16,6 +16,8 @@ from typing import Any
 
 # A call in a `ThreadPoolExecutor`.
 Job = weakref.ref[Any]
+# Weak, so that a lock does not keep an abandoned task alive.
+TaskRef = weakref.ref[asyncio.Task[Any]]
 
 _numbers = itertools.count()
 # A job and its number. Other jobs get copies of a context, so the number alone is not enough.
@@ -42,13 +44,19 @@ def inherit() -> None:
 
 def _running_job() -> object:
     """Identifies the task, or else the call in a `ThreadPoolExecutor`, or else the thread."""
-    try:
-        if (task := asyncio.current_task()) is not None:
-            return weakref.ref(task)
-    except RuntimeError:  # No event loop is running.
-        pass
+    if task := running_task():
+        return task
 
-    return executor_job() or threading.get_ident()
+    # The main thread is no executor's, and so needs no walk up a stack that may be deep.
+    thread = threading.get_ident()
+    return thread if thread == threading.main_thread().ident else executor_job() or thread
+
+
+def running_task() -> TaskRef | None:
+    # Every acquisition asks. Outside a loop, `current_task` alone would cost it an exception.
+    loop = asyncio._get_running_loop()
+    task = asyncio.current_task(loop) if loop else None
+    return weakref.ref(task) if task else None
 
 
 def executor_job() -> Job | None:

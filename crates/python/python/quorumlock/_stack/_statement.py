@@ -24,14 +24,8 @@ Statement = functools.partial[Any]
 # The opcodes with which a `with` statement looks up `__exit__`, in the supported Python versions.
 _WITH = {opcode.opmap.get(name) for name in ("BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")}
 
-
-class _Starting(threading.local):
-    """The statement that has looked up its `__exit__`, and is about to call `__enter__`."""
-
-    exit: weakref.ref[Statement] | None = None
-
-
-_starting = _Starting()
+# Its `exit` refers to the statement that has looked that up, and is about to call `__enter__`.
+_starting = threading.local()
 # The statements that `prolong` keeps alive, by a weak reference to their exit coroutine.
 _leaving: dict[object, Statement | None] = {}
 
@@ -49,14 +43,19 @@ class _ExitMethod:
             return self._function
         if self._is_needed and not self._is_needed(manager):
             return MethodType(self._function, manager)
-        bound, caller = functools.partial(self._function, manager), sys._getframe().f_back
-        if caller and caller.f_code.co_code[caller.f_lasti] in _WITH:
+
+        bound = functools.partial(self._function, manager)
+        try:
+            caller = sys._getframe(1)
+        except ValueError:  # Only C code is running.
+            return bound
+        if caller.f_code.co_code[caller.f_lasti] in _WITH:
             _starting.exit = weakref.ref(bound)
         return bound
 
 
 def exit_method(function: F) -> F:
-    """Decorates `__exit__` or `__aexit__`, which must take the keyword argument `block`."""
+    """Decorates `__exit__` or `__aexit__`, so that `starting` can find the statement."""
     return cast(F, _ExitMethod(function))
 
 
@@ -71,7 +70,7 @@ def exit_method_if(is_needed: Callable[[Any], bool]) -> Callable[[F], F]:
 
 def starting(manager: object) -> Statement | None:
     """Returns the statement that is entering `manager`, or `None` for an ordinary call."""
-    reference, _starting.exit = _starting.exit, None
+    reference = _starting.__dict__.pop("exit", None)
     bound = reference() if reference else None
     return bound if bound and bound.args[0] is manager else None
 
@@ -82,10 +81,10 @@ def starting_weakly(manager: object) -> weakref.ref[Statement] | None:
     return weakref.ref(bound) if bound else None
 
 
-def attach(bound: Statement, block: object, tether: object) -> None:
-    """Passes `block` to the statement's `__exit__`, and keeps `tether` while the statement runs."""
-    bound.keywords["block"] = block
-    vars(bound)["tether"] = tether
+def attach(bound: Statement, leave: Callable[..., object], tether: object) -> None:
+    """Makes the statement call `leave` in place of `__exit__`, and keep `tether` while it runs."""
+    # As in a pickle: the function, its arguments, its keywords, and the partial's own attributes.
+    bound.__setstate__((leave, (), None, {"tether": tether}))  # type: ignore[attr-defined]
 
 
 def prolong(

@@ -7,7 +7,6 @@ Invariants:
 """
 
 import functools
-import os
 import weakref
 from collections.abc import Callable, Hashable, Iterable
 from typing import Any
@@ -110,7 +109,7 @@ class KeptLock(Watch):
             self._log_release(None, error)
 
     def _log_release(self, _: object, error: Error | None) -> None:
-        if self._monitor.pid != os.getpid():
+        if self.is_inherited():
             return
         if isinstance(error, LockLost):
             log.warning("%s; it was being kept for a transaction that wrote under it", error)

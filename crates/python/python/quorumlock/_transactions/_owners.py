@@ -14,8 +14,7 @@ import weakref
 from collections.abc import Iterable
 from contextvars import Context, ContextVar
 
-from .._diagnostics._hints import running_task
-from .._stack._callers import Job, executor_job
+from .._stack._callers import Job, executor_job, running_task
 from ._thread_pool import host_task
 from ._transaction import Transaction
 

@@ -6,7 +6,7 @@ cannot serve it is released first, which is what its block would have done witho
 
 import contextlib
 from collections.abc import Generator
-from typing import Any, Self, cast
+from typing import Any, Self, cast, final
 
 from .._backend._connection import Connection
 from .._diagnostics._monitor import log
@@ -26,6 +26,7 @@ _MAX_CONNECTIONS = 4
 _Step = tuple[Acquisition[Guard], Request] | Operation[Any]
 
 
+@final
 class Reentry:
     """Stands in for a native acquisition. Call `abandon` unless it finishes."""
 

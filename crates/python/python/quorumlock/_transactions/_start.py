@@ -3,9 +3,10 @@
 from collections.abc import Awaitable
 
 from .._backend._connection import Connection
-from .._diagnostics._hints import is_other_task_of_loop, running_task
+from .._diagnostics._hints import is_other_task_of_loop
 from .._native import Acquisition, Guard
 from .._options._request import Request
+from .._stack._callers import running_task
 from . import _kept, _thread_pool
 from ._reentry import Reentry
 
@@ -43,10 +44,10 @@ def finish(started: Started, connection: Connection, request: Request) -> Guard:
 
 
 def _finish(started: Started, connection: Connection, request: Request) -> Guard:
-    return started.finish() if isinstance(started, Reentry) else connection.finish(started, request)
+    return started.finish() if type(started) is Reentry else connection.finish(started, request)
 
 
 def finish_async(started: Started, connection: Connection, request: Request) -> Awaitable[Guard]:
-    if isinstance(started, Reentry):
+    if type(started) is Reentry:
         return started.finish_async()
     return connection.finish_async(started, request)

@@ -9,6 +9,7 @@ watchdog renews a heartbeat instead.
 """
 
 import contextlib
+import functools
 import math
 import os
 import time
@@ -211,10 +212,11 @@ class _PlainLock(_Tries):
 
     def _hold(self, via: Connection, guard: Guard, request: Request) -> None:
         """Stores a lock that the library holds, tied to the `with` statement if any."""
-        held: Held = Held(Watch(guard, request, via.health), in_block=False)
+        held: Held = Held(Watch(guard, request, via.health))
         lock, entering = _entering.get()
         if lock is self and entering and (statement := entering()):
-            _statement.attach(statement, entering, guard.tether())
+            leave = functools.partial(statement.func, *statement.args, block=entering)
+            _statement.attach(statement, leave, guard.tether())
         self.local.held, self.local.token = held, held.token.encode()
 
     def _is_inherited(self) -> bool:
