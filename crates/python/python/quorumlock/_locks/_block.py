@@ -10,7 +10,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from .._diagnostics._monitor import log
-from .._errors import Error, LockLost, from_native
+from .._errors import Error, Failure, LockLost, from_native
 from .._native import Operation
 from .._runtime._wait import loop_dispatcher, wait, wait_async
 from .._stack._exits import is_own_success
@@ -27,6 +27,7 @@ class Block:
 
     def cancel_on_loss(self, task: asyncio.Task[object]) -> None:
         self._interrupt = _Interrupt(task, self.held)
+        self._interrupt.start()
 
     def stop_cancelling(self) -> bool:
         """Returns whether the task was cancelled by the loss and by nothing else."""
@@ -103,6 +104,8 @@ class Block:
 class _Interrupt:
     """Cancels a task when its lock is lost, in the manner of `asyncio.timeout`."""
 
+    _delivery: asyncio.Handle | None = None
+
     def __init__(self, task: asyncio.Task[object], held: Held[Any]) -> None:
         self._task = task
         self._watch = held._watch
@@ -111,15 +114,21 @@ class _Interrupt:
         self._earlier_cancellations = task.cancelling()
         self._held = weakref.ref(held)
         self._cancellation = held._cancellation or Cancellation()
-        # Poll from the loop, not from the task. A task that is cancelled while suspended gets the
-        # exception before it can call `stop`.
-        self._first_poll = task.get_loop().call_soon(self._poll)
+
+    def start(self) -> None:
+        if ready := self._dispatcher.poll(self._ended, self._poll):
+            self._dispatcher.close(self._ended)
+            # Cancel from the loop, not from the task. A task that is cancelled while suspended gets
+            # the exception before it can call `stop`.
+            self._delivery = self._task.get_loop().call_soon(self._handle_end, ready[1])
 
     def _poll(self) -> None:
-        if (ready := self._dispatcher.poll(self._ended, self._poll)) is None:
-            return
-        self._dispatcher.close(self._ended)
-        if (failure := ready[1]) and isinstance(loss := from_native(failure), LockLost):
+        if ready := self._dispatcher.poll(self._ended, self._poll):
+            self._dispatcher.close(self._ended)
+            self._handle_end(ready[1])
+
+    def _handle_end(self, failure: Failure | None) -> None:
+        if failure and isinstance(loss := from_native(failure), LockLost):
             held, cancellation = self._held(), self._cancellation
             if held and held._is_inside() and not cancellation.was_requested:
                 cancellation.was_requested = True
@@ -130,7 +139,8 @@ class _Interrupt:
 
     def stop(self) -> bool:
         """Stops watching, and returns whether the loss was the task's only new cancellation."""
-        self._first_poll.cancel()
+        if self._delivery:
+            self._delivery.cancel()
         self._dispatcher.close(self._ended)
         was_pending, self._cancellation.is_pending = self._cancellation.is_pending, False
         return was_pending and self._task.uncancel() <= self._earlier_cancellations

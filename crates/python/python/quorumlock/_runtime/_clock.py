@@ -1,12 +1,11 @@
 """The clock for times that outlive a call."""
 
+import functools
 import sys
 import time
 
 if sys.platform == "win32":
     from .._native import monotonic as monotonic
 else:
-
-    def monotonic() -> float:
-        """As `time.monotonic`, which freezegun would move by decades and back."""
-        return time.clock_gettime(time.CLOCK_MONOTONIC)
+    # As `time.monotonic`, which freezegun would move by decades and back.
+    monotonic = functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)

@@ -290,17 +290,22 @@ async def wait_async(operation: Operation[T]) -> T:
     """Awaits the operation. The task itself polls, so a cancellation cannot strand a result."""
     loop = asyncio.get_running_loop()
     dispatcher = loop_dispatcher(loop)
-    # It is pending during each poll, since a signal handler may run the loop just then.
-    progress: asyncio.Future[None] = loop.create_future()
+    progress: asyncio.Future[None] | None = None
+    # A wake-up can come before the future exists, since a signal handler may run the loop.
+    was_woken = False
 
     def wake() -> None:
-        if not progress.done():
+        nonlocal was_woken
+        was_woken = True
+        if progress and not progress.done():
             progress.set_result(None)
 
     try:
         while (ready := dispatcher.poll(operation, wake)) is None:
-            await progress
             progress = loop.create_future()
+            if not was_woken:
+                await progress
+            was_woken = False
         return unwrap(ready)
     finally:
         dispatcher.close(operation)
