@@ -1,6 +1,7 @@
 """The instructions of one uncontended cycle, on all threads of the client, counted by callgrind.
 
-Unlike a rate, the count depends little on the load. It leaves out the kernel and the servers.
+The count leaves out the kernel and the servers. The interpreter's share repeats closely. The
+extension's includes periodic checks, and so grows on a busy host, where a cycle takes longer.
 """
 
 import asyncio
@@ -37,7 +38,11 @@ ROWS = [
     Row("PostgreSQL", {}, on_postgres=True),
     Row("PostgreSQL, fenced", {"fenced": True}, on_postgres=True),
     Row("async with", {"ttl": TTL}, is_async=True),
-    Row("plain, with Django and SQLAlchemy", {"ttl": TTL}, imports=("django.db", "sqlalchemy.orm")),
+    Row(
+        "plain, with Django and SQLAlchemy",
+        {"ttl": TTL},
+        imports=("django.db.backends.base.base", "sqlalchemy.orm"),
+    ),
 ]
 
 
