@@ -26,7 +26,7 @@ class _Callback:
 
 def watch() -> bool:
     """Returns whether Django's connections are being watched. Cheap after a thread's first call."""
-    if hasattr(_this_thread, "is_watched"):
+    if "is_watched" in _this_thread.__dict__:
         return True
 
     modules: dict[str, Any] = sys.modules

@@ -3,6 +3,7 @@
 That is the code in the block's context, and in the contexts that were copied from it.
 """
 
+import operator
 import re
 import weakref
 from contextvars import ContextVar
@@ -30,7 +31,7 @@ class Writes:
 
         # A block may end in another context, which cannot reset this one. So it drops its record,
         # and each new block drops the dead references.
-        _recording.set((*[each for each in _recording.get() if each()], weakref.ref(self)))
+        _recording.set((*filter(operator.call, _recording.get()), weakref.ref(self)))
 
     def note(self, subject: object) -> None:
         self._noted.add(weakref.ref(subject, self._noted.discard))
