@@ -16,7 +16,7 @@ def wrong_type(argument: str, expected: str, value: object) -> TypeError:
 
 
 def seconds(argument: str, value: Duration) -> float:
-    if type(value) is bool or not isinstance(value, (int, float)):
+    if value.__class__ is bool or not isinstance(value, (int, float)):
         if not isinstance(value, timedelta):
             raise wrong_type(argument, "a number of seconds or a timedelta", value)
         value = value.total_seconds()
