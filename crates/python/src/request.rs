@@ -70,7 +70,7 @@ impl FromPyObject<'_, '_> for Request {
     }
 }
 
-/// Rounds to microseconds as a `timedelta` does, so that a TTL can equal the setting `max_ttl`.
+/// Rounds to microseconds like a `timedelta`, so that a rounding error cannot exceed the maximum TTL.
 pub(crate) fn from_seconds(seconds: Option<f64>) -> PyResult<Option<Duration>> {
     let rounded = seconds.map(|seconds| (seconds * 1e6).round_ties_even() / 1e6);
     let duration = rounded.map(Duration::try_from_secs_f64).transpose();

@@ -7,6 +7,7 @@ import pytest
 
 import quorumlock
 from quorumlock import LockLost
+from quorumlock._diagnostics import _monitor
 from servers import wait_until
 
 
@@ -64,6 +65,24 @@ async def test_loss_in_a_body_that_never_awaits(memory, awaits_earlier):
             memory.steal("k")
             wait_until(lambda: not held.is_held)
     await asyncio.sleep(0.01)
+    assert asyncio.current_task().cancelling() == 0
+
+
+@pytest.mark.parametrize("awaits", [False, True])
+@in_loop
+async def test_loss_just_before_the_block_cancels_only_its_body(memory, monkeypatch, awaits):
+    start = _monitor.Watch.start
+
+    def steal_and_start(*args, **options):
+        memory.steal("k")
+        start(*args, **options)
+
+    monkeypatch.setattr(_monitor.Watch, "start", steal_and_start)
+    with pytest.raises(LockLost):
+        async with memory.lock("k"):
+            if awaits:
+                await asyncio.Future()
+    await asyncio.sleep(0)
     assert asyncio.current_task().cancelling() == 0
 
 

@@ -98,6 +98,12 @@ def test_locks_left_to_expire_are_forgotten(memory):
     wait_until(lambda: watch() is None)
 
 
+def test_ttl_is_rounded_to_microseconds():
+    with InMemory(max_ttl=10) as redlock, redlock.lock("k", ttl=10.000_000_1, reentrant=True):
+        with redlock.lock("k", ttl=10.000_000_2, reentrant=True) as held:
+            assert held.is_held
+
+
 def test_several_resources_have_their_own_fences():
     redlock, key = InMemory(1), "k"
     binary = b"\0\xff" + key.encode()
