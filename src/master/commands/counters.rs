@@ -82,12 +82,8 @@ pub(crate) fn acquire_floored(keys: &Keys, token: &Token, ttl_ms: u64, floored: 
         Keys::One(_) => Script::AcquireFloored,
         Keys::Set(_) => Script::AcquireAllFloored,
     };
-    let mut cmd = script.eval(
-        locks
-            .clone()
-            .map(<[u8]>::to_vec)
-            .chain(storage_of(locks, Some(&floored.floors))),
-    );
+    let storage = Vec::from_iter(storage_of(locks.clone(), Some(&floored.floors)));
+    let mut cmd = script.eval(locks.chain(storage.iter().map(Vec::as_slice)));
     cmd.arg(token.as_str()).arg(ttl_ms);
     cmd.arg(floored.base.map_or(0, Fence::number));
     cmd.arg(u8::from(floored.creates_floors));

@@ -13,6 +13,7 @@ use crate::quorum::{
 };
 use crate::sys::clock;
 use redis::Value;
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +59,8 @@ pub(super) struct Master {
     pub(super) ledger: Option<DatedLedger>,
     /// The replies from the socket's handshake, until the first reading has taken them.
     pub(super) first_reading: Vec<Value>,
+    /// The latest marker's admission as text, which each fenced attempt asks for several times.
+    admission: RefCell<Option<(Marker, Arc<str>)>>,
 }
 
 impl State {
@@ -129,7 +132,11 @@ impl State {
     }
 
     pub(super) fn admission(&self, master: usize) -> Option<Arc<str>> {
-        Some(admission_of(self.machine.admitted(master, Moment::MAX)?))
+        let marker = self.machine.admitted(master, Moment::MAX)?;
+        let mut known = self.masters[master].admission.borrow_mut();
+        known.take_if(|(of, _)| *of != marker);
+        let (_, text) = known.get_or_insert_with(|| (marker, admission_of(marker)));
+        Some(Arc::clone(text))
     }
 
     pub(in crate::engine::tasks) fn readmission(&self, master: usize) -> Option<Arc<str>> {
