@@ -23,7 +23,7 @@ pub use crate::telemetry::{categories_warning, samples};
 
 use crate::quorum::wait::quarantine::EarlyFailure;
 use crate::quorum::{Moment, ServerTime};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// Makes a handle ignore the ledger. That is for one that takes no locks, or whose locks other code may
 /// release with a bare `DEL`, which would leave their entries.
@@ -122,7 +122,7 @@ pub async fn job_history(lock: &crate::any::Lock) -> Result<JobHistory, crate::E
     }
 }
 
-/// Stores `time` as that job's last start, unless a later one is stored. Pass the `guard` if it is held.
+/// Stores a time as that job's last start, unless a later one is stored. Pass the `guard` if it is held.
 ///
 /// # Errors
 /// No quorum has confirmed it.
@@ -132,10 +132,9 @@ pub async fn job_history(lock: &crate::any::Lock) -> Result<JobHistory, crate::E
 pub async fn store_job_start(
     lock: &crate::any::Lock,
     guard: Option<&crate::any::Guard>,
-    time: SystemTime,
+    since_1970: Duration,
 ) -> Result<(), crate::Error> {
-    let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
-    let time = ServerTime::ZERO.plus(since_1970.unwrap_or_default());
+    let time = ServerTime::ZERO.plus(since_1970);
     match (lock, guard) {
         (crate::any::Lock::Redlock(lock), _) => lock.store_job_start(time).await,
         #[cfg(feature = "postgres")]

@@ -1,6 +1,6 @@
 //! When a periodic job on Redis was last started. Only the command uses that.
 
-use super::period::recorded_start;
+use super::period::{recorded_start, since_1970};
 use super::request::Lock;
 use crate::answer::Answer;
 use crate::error::{Error, ErrorKind};
@@ -17,7 +17,7 @@ impl Lock {
 
         let mut history = JobHistory::default();
         for reply in self.of_quorum(results)? {
-            let time = |value| recorded_start(parse::bytes(&value)?);
+            let time = |value| recorded_start(parse::bytes(&value)?).map(since_1970);
             let mut times = parse::values(reply).map(time);
             history.period = history.period.max(times.next().flatten());
             history.last_start = history.last_start.max(times.next().flatten());

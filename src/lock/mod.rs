@@ -48,9 +48,9 @@ pub(crate) use job_steps::{finish_job, finish_period};
 pub use maintenance::Restarts;
 pub use owner::Owner;
 pub use parts::Parts;
-#[cfg(feature = "postgres")]
-pub(crate) use period::recorded_start;
 pub use period::{Period, PeriodState};
+#[cfg(feature = "postgres")]
+pub(crate) use period::{recorded_start, since_1970};
 pub use request::Lock;
 pub use run::RunError;
 #[cfg(feature = "postgres")]

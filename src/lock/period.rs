@@ -54,9 +54,7 @@ impl Period {
     /// # Errors
     /// As [`current`](Self::current).
     pub fn at(time: SystemTime, length: Duration, offset: Duration) -> Result<Self, Error> {
-        let now = time
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default();
+        let now = since_1970(time);
         let time = period_start(now, length, offset).map_err(Error::bad_input)?;
         let start = PeriodStart {
             time,
@@ -128,6 +126,12 @@ pub enum PeriodState {
     Due,
     /// No record was found, but masters that restarted, evicted keys or are down may have had one.
     Unknown,
+}
+
+/// Zero for an earlier time.
+pub(crate) fn since_1970(time: SystemTime) -> Duration {
+    time.duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default()
 }
 
 /// Parses a stored record.

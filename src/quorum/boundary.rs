@@ -4,11 +4,11 @@
 //! boundary. One period then has two starts, and the next has none. Skipping the second would lose a
 //! run, and running it early would repeat one after a late retry. So `quorumlock run` fails instead.
 //!
-//! The times are those of the hosts' wall clocks, which also select the period.
+//! The times are those of the hosts' wall clocks, which also select the period. They count from 1970.
 
 use super::period::EARLY_START;
 use std::ops::Range;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// The longest time before a boundary in which a start can be ambiguous. It covers summer time and
 /// the usual random delays.
@@ -18,24 +18,24 @@ const MAX_WINDOW: Duration = Duration::from_hours(3);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JobHistory {
     /// The start of the recorded period.
-    pub period: Option<SystemTime>,
+    pub period: Option<Duration>,
     /// When `run` last started the job or skipped it. The libraries and 0.2.0 do not store that.
-    pub last_start: Option<SystemTime>,
+    pub last_start: Option<Duration>,
 }
 
 /// A start of a job whose period, or a later one, is recorded.
 #[derive(Clone, Debug)]
 pub struct Skip {
     /// When the job was started.
-    pub time: SystemTime,
+    pub time: Duration,
     /// From the start of its period to that of the next.
-    pub period: Range<SystemTime>,
+    pub period: Range<Duration>,
 }
 
 impl Skip {
     /// Whether it is so close to the next period that the job's history matters.
     pub fn is_in_window(&self) -> bool {
-        between(self.time, self.period.end) <= self.window()
+        self.period.end.saturating_sub(self.time) <= self.window()
     }
 
     /// How long nobody has started the job, if that makes this start ambiguous.
@@ -43,11 +43,12 @@ impl Skip {
     /// Do not store the time of such a start: the next host, or a retry, would then skip the job.
     pub fn ambiguous_after(&self, history: JobHistory) -> Option<Duration> {
         // Otherwise a client that stores no time has run the job, or a later period is done.
-        let is_of_this_period = |time: &SystemTime| {
+        let is_of_this_period = |time: &Duration| {
             history.period == Some(self.period.start)
-                && between(*time, self.period.start) <= EARLY_START
+                && self.period.start.saturating_sub(*time) <= EARLY_START
         };
-        let idle = between(history.last_start.filter(is_of_this_period)?, self.time);
+        let last_start = history.last_start.filter(is_of_this_period)?;
+        let idle = self.time.saturating_sub(last_start);
 
         // The previous start can have been late by a whole window, and the clocks can have changed.
         let shortest = self.length().saturating_sub(self.window() * 4 / 3);
@@ -56,17 +57,12 @@ impl Skip {
 
     /// The length of its period.
     pub fn length(&self) -> Duration {
-        between(self.period.start, self.period.end)
+        self.period.end.saturating_sub(self.period.start)
     }
 
     fn window(&self) -> Duration {
         MAX_WINDOW.min(self.length() / 4)
     }
-}
-
-/// Zero if `to` comes first.
-fn between(from: SystemTime, to: SystemTime) -> Duration {
-    to.duration_since(from).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -78,8 +74,8 @@ mod tests {
     const DAY: i64 = 86_400;
 
     /// Counts from the period's start.
-    fn at(seconds: i64) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_secs((20_000 * DAY + seconds).cast_unsigned())
+    fn at(seconds: i64) -> Duration {
+        Duration::from_secs((20_000 * DAY + seconds).cast_unsigned())
     }
 
     fn is_ambiguous(length: i64, recorded: Option<i64>, last: Option<i64>, time: i64) -> bool {

@@ -6,6 +6,7 @@ use super::record::Record;
 use super::table;
 use crate::answer::Answer;
 use crate::error::Error;
+use crate::lock::since_1970;
 use crate::master::Fault;
 use crate::postgres::key::LockId;
 use crate::postgres::lock::guard::Guard;
@@ -18,9 +19,11 @@ impl Lock {
     /// The table must exist.
     pub(crate) async fn job_history(&self) -> Result<JobHistory, Error> {
         self.inspect(|session, id| async move {
+            let period = table::read(&session, id, RESPONSE_TIMEOUT).await?;
+            let last_start = table::read_last_start(&session, id, RESPONSE_TIMEOUT).await?;
             Ok(JobHistory {
-                period: table::read(&session, id, RESPONSE_TIMEOUT).await?,
-                last_start: table::read_last_start(&session, id, RESPONSE_TIMEOUT).await?,
+                period: period.map(since_1970),
+                last_start: last_start.map(since_1970),
             })
         })
         .await

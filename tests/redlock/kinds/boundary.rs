@@ -24,18 +24,23 @@ enum Outcome {
 /// A host's start of the job, and the day for which it was scheduled.
 type Start = (SystemTime, Date);
 
+fn since_1970(time: SystemTime) -> Duration {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap()
+}
+
 /// Plays the starts in their order, as `run` does.
 fn play(schedule: &Schedule, mut starts: Vec<Start>) -> Vec<(Date, Outcome)> {
     starts.sort_unstable();
     let mut history = JobHistory::default();
     let mut start = |time| {
         let period = schedule.at(time).unwrap();
+        let [time, start, end] = [time, period.start(), period.next_start()].map(since_1970);
         let skip = Skip {
             time,
-            period: period.start()..period.next_start(),
+            period: start..end,
         };
-        let outcome = if history.period < Some(period.start()) {
-            history.period = Some(period.start());
+        let outcome = if history.period < Some(start) {
+            history.period = Some(start);
             Outcome::Ran
         } else if skip.ambiguous_after(history).is_some() {
             return Outcome::Refused;
@@ -105,10 +110,9 @@ fn no_scheduled_run_is_lost_without_a_refusal() {
         let scheduled = zone.to_datetime(near).time();
 
         // The rule covers a spread of three hours, and of four if no start can precede the window.
-        let can_precede = days.iter().any(|day| {
-            let due = instant(&zone, *day, scheduled).duration_since(SystemTime::UNIX_EPOCH);
-            due.unwrap().as_secs() / HOUR % 24 == 20
-        });
+        let can_precede = days
+            .iter()
+            .any(|day| since_1970(instant(&zone, *day, scheduled)).as_secs() / HOUR % 24 == 20);
         let spread = if can_precede { 3 * HOUR } else { 4 * HOUR };
         let longest = (spread - shift(&zone)) * random.random_range(0..=2) / 2;
 

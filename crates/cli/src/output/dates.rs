@@ -1,6 +1,6 @@
 //! Points in time in output.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
@@ -9,9 +9,13 @@ pub(crate) fn show(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
-pub(crate) fn unix_seconds(time: SystemTime) -> u64 {
+pub(crate) fn since_1970(time: SystemTime) -> Duration {
     let since = time.duration_since(SystemTime::UNIX_EPOCH);
-    since.unwrap_or_default().as_secs()
+    since.unwrap_or_default()
+}
+
+pub(crate) fn unix_seconds(time: SystemTime) -> u64 {
+    since_1970(time).as_secs()
 }
 
 /// A recorded period: `{start, date}`.

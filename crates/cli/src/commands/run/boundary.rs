@@ -1,6 +1,6 @@
 //! The error for a start that is probably meant for the next period, and the options that end it.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use jiff::tz::TimeZone;
 use quorumlock::__private::Skip;
@@ -27,10 +27,10 @@ pub(super) fn failure(
          Then run the job before {}, or that run takes the place of the next one\n  \
          hint: if this start is only a retry within the recorded period, add {for_same} instead",
         names::show(resource),
-        dates::show(skip.period.start),
-        dates::show(skip.period.end),
+        dates::show(UNIX_EPOCH + skip.period.start),
+        dates::show(UNIX_EPOCH + skip.period.end),
         show_briefly(idle),
-        dates::show(skip.period.end + middle(schedule, skip)),
+        dates::show(UNIX_EPOCH + skip.period.end + middle(schedule, skip)),
     );
     Failure::new("ambiguous_start", Exit::Unavailable, message)
 }
@@ -57,8 +57,9 @@ fn options(schedule: &Schedule, skip: &Skip, zone: Option<&str>) -> (String, Str
     // A fixed length has no zone. Nor does one help whose period began soon after the recorded one,
     // since that record would count for it.
     let local = zone.and_then(|zone| {
-        let period = schedule.clone().time_zone(zone).at(skip.time).ok()?;
-        Some((format!("`--time-zone {zone}`"), period.start()))
+        let period = schedule.clone().time_zone(zone).at(UNIX_EPOCH + skip.time);
+        let start = dates::since_1970(period.ok()?.start());
+        Some((format!("`--time-zone {zone}`"), start))
     });
     let unchanged = "`--offset 0s`".to_owned();
     match local {

@@ -1,6 +1,6 @@
 //! `run --once-per`: the period of a run, and whether COMMAND is known to have finished it.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorumlock::__private::{Skip, job_history, store_job_start};
 use quorumlock::any::{Guard, Lock};
@@ -19,8 +19,8 @@ use crate::sys::clock;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeriodReport {
     pub(super) period: Period,
-    /// The time that selected the period.
-    started: SystemTime,
+    /// The time that selected the period, counted from 1970.
+    started: Duration,
     pub(super) at_most_once: bool,
     may_repeat: bool,
     /// The period was recorded before this run.
@@ -43,10 +43,10 @@ impl PeriodReport {
         if let Some(zone) = &args.time_zone {
             schedule = schedule.time_zone(zone);
         }
-        let started = SystemTime::UNIX_EPOCH + clock::wall();
+        let started = clock::wall();
         let period = schedule
             .offset(args.offset.unwrap_or_default())
-            .at(started)?;
+            .at(UNIX_EPOCH + started)?;
         Ok(Some(Self {
             period: if args.at_most_once {
                 period.at_most_once()
@@ -97,13 +97,15 @@ impl PeriodReport {
         args: &Periodic,
     ) -> Result<(), Failure> {
         let history = job_history(lock).await;
-        self.skipped_by = history.as_ref().ok().and_then(|history| history.period);
+        let recorded = history.as_ref().ok().and_then(|history| history.period);
+        self.skipped_by = recorded.map(|start| UNIX_EPOCH + start);
 
         // With either option, the job has stated its calendar.
         let is_exempt = args.time_zone.is_some() || args.offset.is_some();
+        let [start, end] = [self.period.start(), self.period.next_start()].map(dates::since_1970);
         let skip = Skip {
             time: self.started,
-            period: self.period.start()..self.period.next_start(),
+            period: start..end,
         };
         let (Some(schedule), false, true) = (&args.once_per, is_exempt, skip.is_in_window()) else {
             return Ok(());
