@@ -75,7 +75,8 @@ pub(crate) async fn forces_a_release(fixture: &Fixture) {
 
 pub(crate) async fn takes_any_bytes_as_a_name(fixture: &Fixture) {
     let client = fixture.client().await;
-    let long = vec![b'x'; 64 * 1024];
+    // The limit of 64 KiB includes the prefix.
+    let long = vec![b'x'; 63 * 1024];
     let every: Vec<u8> = (0..=255).collect();
     let names: [&[u8]; 9] = [
         b"\x00\xff\n\r ",
