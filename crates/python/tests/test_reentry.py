@@ -43,6 +43,11 @@ def test_same_transaction_enters_again(either, session, key, options):
     assert is_free(either, key)
 
 
+def test_rounding_error_makes_no_other_ttl(memory, session):
+    first = keep(memory, "k", session, ttl=33.3)
+    assert keep(memory, "k", session, ttl=11.1 * 3 + 1e-12, min_validity=1).token == first.token
+
+
 def test_another_client_of_the_same_servers_enters(redlock, fleet, session, key):
     keep(redlock, key, session)
     with quorumlock.Redlock(fleet.urls, timeout=20) as second:

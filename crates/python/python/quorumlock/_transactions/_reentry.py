@@ -171,7 +171,8 @@ def _mismatch(request: Request, kept: Request) -> str | None:
     if request.fenced and not kept.fenced:
         return "with a fencing token"
     # With the watchdog, the TTL matters only after a crash.
-    if request.ttl != kept.ttl and (request.min_validity or not request.watchdog):
+    is_same_ttl = round(request.ttl or 0, 6) == round(kept.ttl or 0, 6)
+    if not is_same_ttl and (request.min_validity or not request.watchdog):
         return "with another TTL"
     return None
 
