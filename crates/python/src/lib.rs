@@ -40,8 +40,8 @@ mod _native {
         guard::{Guard, Tether},
         holder::Observer,
         initialize::initialize,
-        notifier::Notifier,
-        operation::{Operation, is_asleep, sleep},
+        notifier::{Notifier, is_asleep},
+        operation::{Operation, sleep},
         process::begin_exit,
         samples::{categories_warning, keep_samples, metrics, take_samples},
         settings::{

@@ -48,3 +48,12 @@ def test_no_native_call_runs_python_code(program, urls):
     print("Client.acquire" in seen, sorted(nested))
     """
     program(WATCH + code, urls).finish("True []\n")
+
+
+def test_wait_does_not_poll_after_its_sleep(program):
+    """Python runs signal handlers only between calls. One that raised would lose the result."""
+    code = """
+    timer = quorumlock._native.sleep(1000)
+    print(timer.wait(600_000), bool(timer.wait(0)))
+    """
+    program(code).finish("None True\n")

@@ -44,8 +44,9 @@ def wait(operation: Operation[T]) -> T:
         if greenlets := _greenlet_dispatcher():
             return greenlets.wait(operation)
 
+        # Usually the first call sleeps until the reply, and the second takes it.
         limit = _MAIN_THREAD_MS
-        while (ready := operation.wait(limit)) is None:
+        while (ready := operation.wait(limit) or operation.wait(limit)) is None:
             if threading.get_ident() != threading.main_thread().ident:
                 limit = _OTHER_THREAD_MS
         return unwrap(ready)
